@@ -14,6 +14,7 @@ from raftlock.gateways.http.fields import check_text, only, show, text_up_to
 from raftlock.gateways.http.locks import caller_of
 from raftlock.gateways.http.problems import bad_field, line
 from raftlock.gateways.http.queries import number, query_of
+from raftlock.gateways.http.routes import GET, Routes
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.model import (
     AuditRequest,
@@ -42,11 +43,11 @@ class RecordsHandler:
         self._oldest = oldest
         self._client = client
 
-    def add_to(self, router: web.UrlDispatcher) -> None:
+    def add_to(self, routes: Routes) -> None:
         """Add the route."""
-        router.add_get(PATH, self.records)
+        routes.add(GET, PATH, self.records)
 
-    async def records(self, request: web.Request) -> web.Response:
+    async def records(self, request: web.BaseRequest) -> web.Response:
         """GET …?resource=&prefix=&owner=&token=&operation=&since=&until=&from=&limit=."""
         page = records_page(query_of(request.rel_url.raw_query_string))
         found = await self._client.read_audit(page, caller_of(request))

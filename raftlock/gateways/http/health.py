@@ -9,6 +9,7 @@ from raftlock.gateways.http.locks import NO_STORE, answer
 from raftlock.gateways.http.openapi import document
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.http.routes import GET, Routes
 from raftlock.telemetry.exposition import Exposition
 from raftlock.version import package_version
 
@@ -25,20 +26,20 @@ class NodeHandlers:
         self._started_s = time.monotonic()
         self._has_caught_up = False
 
-    def add_to(self, router: web.UrlDispatcher) -> None:
+    def add_to(self, routes: Routes) -> None:
         """Add the routes."""
-        router.add_get("/healthz", self.healthz)
-        router.add_get("/readyz", self.readyz)
-        router.add_get("/statusz", self.statusz)
-        router.add_get("/metrics", self.metrics)
-        router.add_get("/api/v1/openapi.json", self.openapi)
+        routes.add(GET, "/healthz", self.healthz)
+        routes.add(GET, "/readyz", self.readyz)
+        routes.add(GET, "/statusz", self.statusz)
+        routes.add(GET, "/metrics", self.metrics)
+        routes.add(GET, "/api/v1/openapi.json", self.openapi)
 
-    async def healthz(self, request: web.Request) -> web.Response:
+    async def healthz(self, request: web.BaseRequest) -> web.Response:
         """GET /healthz: the process is alive and its event loop responds."""
         del request
         return answer({"status": "ok"})
 
-    async def readyz(self, request: web.Request) -> web.Response:
+    async def readyz(self, request: web.BaseRequest) -> web.Response:
         """GET /readyz: this node can serve requests, itself or through the leader, on all of its ports.
 
         A node that has just started must also catch up first. Until then it could not take over, so a rolling restart
@@ -70,7 +71,7 @@ class NodeHandlers:
             self._has_caught_up = True
         return answer({"status": "ready", "leader": replica.raft.leader_id})
 
-    async def statusz(self, request: web.Request) -> web.Response:
+    async def statusz(self, request: web.BaseRequest) -> web.Response:
         """GET /statusz: this node's status as JSON."""
         del request
         replica = self._node.replica
@@ -95,14 +96,14 @@ class NodeHandlers:
         shown["uptime_seconds"] = round(time.monotonic() - self._started_s, 3)
         return answer(shown)
 
-    async def metrics(self, request: web.Request) -> web.Response:
+    async def metrics(self, request: web.BaseRequest) -> web.Response:
         """GET /metrics: the Prometheus text format, or OpenMetrics on request."""
         if self._exposition is None:
             raise Problem("not-found", 'metrics are disabled on this node (metrics = "off")')
         text, content_type = self._exposition.render(request.headers.get("Accept", ""))
         return web.Response(body=text, headers={"Content-Type": content_type, **NO_STORE})
 
-    async def openapi(self, request: web.Request) -> web.Response:
+    async def openapi(self, request: web.BaseRequest) -> web.Response:
         """GET /api/v1/openapi.json: the description of this API."""
         del request
         return answer(document())

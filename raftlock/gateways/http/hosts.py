@@ -6,6 +6,7 @@ request still carries the page's domain as its Host. So a node answers only to h
 
 import socket
 from fnmatch import fnmatchcase
+from functools import lru_cache
 from typing import Protocol
 
 from raftlock.transport.hosts import canonical, ip_of
@@ -14,6 +15,7 @@ PRIVATE_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa", ".svc")
 """Nobody can register a name below these in the public DNS. The last is Kubernetes' short form of a service's name."""
 MONITORING_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
 """Probes and scrapers use whatever name their service discovery gives them. These pages show no lock and no address."""
+HOSTS_REMEMBERED = 64
 
 
 class HostSettings(Protocol):
@@ -43,7 +45,7 @@ class HostCheck:
         self._tls = bool(config.tls_cert)
         self._checks_keys = bool(config.access)
         own = [*config.own_hosts, socket.gethostname()]
-        self._patterns = {canonical(host) for host in (*own, *config.http_host_patterns)}
+        self._patterns = frozenset(canonical(host) for host in (*own, *config.http_host_patterns))
 
     def allows(self, host_header: str, path: str, *, has_key: bool) -> bool:
         """Return whether to answer a request."""
@@ -53,13 +55,18 @@ class HostCheck:
         # A page knows no access key, and the API refuses a wrong one.
         if has_key and self._checks_keys and path.startswith("/api/"):
             return True
-        host = canonical(_without_port(host_header))
-        return (
-            ip_of(host) is not None
-            or "." not in host
-            or host.endswith(PRIVATE_SUFFIXES)
-            or any(fnmatchcase(host, pattern) for pattern in self._patterns)
-        )
+        return _is_allowed(host_header, self._patterns)
+
+
+@lru_cache(maxsize=HOSTS_REMEMBERED)
+def _is_allowed(host_header: str, patterns: frozenset[str]) -> bool:
+    host = canonical(_without_port(host_header))
+    return (
+        ip_of(host) is not None
+        or "." not in host
+        or host.endswith(PRIVATE_SUFFIXES)
+        or any(fnmatchcase(host, pattern) for pattern in patterns)
+    )
 
 
 def _without_port(address: str) -> str:

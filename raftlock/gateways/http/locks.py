@@ -4,20 +4,22 @@ import asyncio
 import time
 from typing import Any, cast
 
-from aiohttp import web
+from aiohttp import StreamReader, web
 
 from raftlock.gateways.http import bodies, decoding, queries, views
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.protocol import Protocol
+from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.model import Caller, Lease
-from raftlock_wire.limits import HTTP_HEADER_TIMEOUT_S
+from raftlock_wire.limits import HTTP_BODY_SIZE_MAX, HTTP_HEADER_TIMEOUT_S
 from raftlock_wire.messages import ListBy
 
 PREFIX = "/api/v1/locks"
 LEADERS = "/api/v1/leaders"
 CALLER = web.RequestKey("caller", Caller)
 NO_STORE = {"Cache-Control": "no-store"}
+_ANSWER_HEADERS = {"Content-Type": "application/json", **NO_STORE}
 
 
 class LockHandlers:
@@ -26,46 +28,45 @@ class LockHandlers:
     def __init__(self, client: LocalClient) -> None:
         self._client = client
 
-    def add_to(self, router: web.UrlDispatcher) -> None:
+    def add_to(self, routes: Routes) -> None:
         """Add the routes."""
-        router.add_post(f"{PREFIX}/acquire", self.acquire)
-        router.add_post(f"{PREFIX}/renew", self.renew)
-        router.add_post(f"{PREFIX}/release", self.release)
-        router.add_post(f"{PREFIX}/check", self.check)
-        router.add_post(f"{PREFIX}/force-release", self.force_release)
-        router.add_post(f"{PREFIX}/change-metadata", self.change_metadata)
-        router.add_get(PREFIX, self.list)
-        # Not `.+`, which does not match a newline.
-        router.add_get(PREFIX + r"/{resource:[\s\S]+}", self.get)
-        router.add_get(LEADERS + r"/{resource:[\s\S]+}", self.leader)
+        routes.add(POST, f"{PREFIX}/acquire", self.acquire)
+        routes.add(POST, f"{PREFIX}/renew", self.renew)
+        routes.add(POST, f"{PREFIX}/release", self.release)
+        routes.add(POST, f"{PREFIX}/check", self.check)
+        routes.add(POST, f"{PREFIX}/force-release", self.force_release)
+        routes.add(POST, f"{PREFIX}/change-metadata", self.change_metadata)
+        routes.add(GET, PREFIX, self.list)
+        routes.add(GET, f"{PREFIX}/{RESOURCE}", self.get)
+        routes.add(GET, f"{LEADERS}/{RESOURCE}", self.leader)
 
-    async def acquire(self, request: web.Request) -> web.Response:
+    async def acquire(self, request: web.BaseRequest) -> web.Response:
         """POST …/acquire."""
         wanted = bodies.acquire_order(await read(request))
         key = bodies.idempotency_key(request.headers.get("Idempotency-Key"))
         acquired = await self._client.acquire(wanted, key=key, caller=caller_of(request))
-        connected = request.transport is not None and not request.transport.is_closing()
-        acquired.settle(delivered=connected)
+        transport = request.transport
+        acquired.settle(delivered=transport is not None and not transport.is_closing())
         return answer(self._lease_json(acquired.lease))
 
-    async def renew(self, request: web.Request) -> web.Response:
+    async def renew(self, request: web.BaseRequest) -> web.Response:
         """POST …/renew."""
         grant = bodies.grant(await read(request))
         return answer(self._lease_json(await self._client.renew(grant, caller_of(request))))
 
-    async def release(self, request: web.Request) -> web.Response:
+    async def release(self, request: web.BaseRequest) -> web.Response:
         """POST …/release."""
         grant = bodies.grant(await read(request))
         released, forcing = await self._client.release(grant, caller_of(request))
         return answer({"success": True, "released": released, **views.if_forced(forcing)})
 
-    async def change_metadata(self, request: web.Request) -> web.Response:
+    async def change_metadata(self, request: web.BaseRequest) -> web.Response:
         """POST …/change-metadata."""
         change = bodies.metadata_change(await read(request))
         serial = await self._client.change_metadata(change, caller_of(request))
         return answer({"success": True, "serial": serial})
 
-    async def check(self, request: web.Request) -> web.Response:
+    async def check(self, request: web.BaseRequest) -> web.Response:
         """POST …/check."""
         grant = bodies.grant(await read(request))
         checked = await self._client.check(grant, caller_of(request))
@@ -78,14 +79,14 @@ class LockHandlers:
             }
         )
 
-    async def force_release(self, request: web.Request) -> web.Response:
+    async def force_release(self, request: web.BaseRequest) -> web.Response:
         """POST …/force-release."""
         ending = bodies.ending(await read(request))
         token, ended = await self._client.force_release(ending, caller_of(request))
         when = "now" if ending.now else "at_expiry"
         return answer({"success": True, "ended": ended, "lockToken": token or None, "when": when})
 
-    async def get(self, request: web.Request) -> web.Response:
+    async def get(self, request: web.BaseRequest) -> web.Response:
         """GET …/{resource}?cursor=&limit=&stale=."""
         resource = _resource_of(request)
         wanted = queries.description(resource, queries.query_of(request.rel_url.raw_query_string))
@@ -94,7 +95,7 @@ class LockHandlers:
             raise Problem("not-found", f"{resource!r} is not held", **views.description(page))
         return answer({**views.lock(lock), **views.description(page)})
 
-    async def leader(self, request: web.Request) -> web.Response:
+    async def leader(self, request: web.BaseRequest) -> web.Response:
         """GET /api/v1/leaders/{resource}?stale=."""
         resource = _resource_of(request)
         stale = queries.stale(queries.query_of(request.rel_url.raw_query_string))
@@ -103,7 +104,7 @@ class LockHandlers:
             raise Problem("not-found", f"{resource!r} has no leader", ageMs=age_ms)
         return answer({**views.leader(leader), "ageMs": age_ms})
 
-    async def list(self, request: web.Request) -> web.Response:
+    async def list(self, request: web.BaseRequest) -> web.Response:
         """GET …?prefix=&owner=&show=&cursor=&limit=&stale=."""
         page = queries.page(queries.query_of(request.rel_url.raw_query_string))
         locks, cursor, age_ms = await self._client.list_locks(page, caller_of(request))
@@ -128,12 +129,12 @@ class LockHandlers:
         return body
 
 
-def _resource_of(request: web.Request) -> str:
+def _resource_of(request: web.BaseRequest) -> str:
     # Split by position, because the prefix may be percent-encoded too.
     return queries.resource_in_path(request.rel_url.raw_path.split("/", PREFIX.count("/") + 1)[-1])
 
 
-async def read(request: web.Request) -> dict[str, Any]:
+async def read(request: web.BaseRequest) -> dict[str, Any]:
     """Read a body within the time and size limits. Requiring JSON keeps web pages from posting across origins."""
     if request.content_type != "application/json":
         raise Problem(
@@ -156,17 +157,33 @@ async def read(request: web.Request) -> dict[str, Any]:
             field="Content-Encoding",
             allowed="identity",
         )
-    try:
-        async with asyncio.timeout(HTTP_HEADER_TIMEOUT_S):
-            data = await request.read()
-    except TimeoutError:
-        raise bad_field(
-            "body", f"it was not received within {HTTP_HEADER_TIMEOUT_S} s", decoding.OBJECT
-        ) from None
+    data = request.content.read_nowait()
+    if not request.content.at_eof():
+        data = await _read_on(request.content, data)
+    if len(data) > HTTP_BODY_SIZE_MAX:
+        raise Problem(
+            "too-large",
+            f"the body is larger than {HTTP_BODY_SIZE_MAX} bytes",
+            field="body",
+            allowed=f"at most {HTTP_BODY_SIZE_MAX} bytes",
+        )
     return decoding.parse(data)
 
 
-def caller_of(request: web.Request) -> Caller:
+async def _read_on(content: StreamReader, begin: bytes) -> bytes:
+    """Return a body that did not arrive with its headers, or enough of it to show that it is too large."""
+    data = bytearray(begin)
+    try:
+        async with asyncio.timeout(HTTP_HEADER_TIMEOUT_S):
+            while len(data) <= HTTP_BODY_SIZE_MAX and (chunk := await content.readany()):
+                data += chunk
+    except TimeoutError:
+        problem = f"it was not received within {HTTP_HEADER_TIMEOUT_S} s"
+        raise bad_field("body", problem, decoding.OBJECT) from None
+    return bytes(data)
+
+
+def caller_of(request: web.BaseRequest) -> Caller:
     """Identify the caller. The bearer token is its API key."""
     credentials = bodies.bearer(request.headers.get("Authorization"))
     caller = cast("Protocol", request.protocol).caller(credentials)
@@ -176,4 +193,4 @@ def caller_of(request: web.Request) -> Caller:
 
 def answer(body: dict[str, Any]) -> web.Response:
     """Return 200 with a JSON object."""
-    return web.Response(body=line(body), content_type="application/json", headers=NO_STORE)
+    return web.Response(body=line(body), headers=_ANSWER_HEADERS)

@@ -6,11 +6,12 @@ old garbage.
 
 import asyncio
 import logging
+import random
 import secrets
 from collections.abc import Callable
 from http import HTTPStatus
 
-from aiohttp import web
+from aiohttp import HttpVersion11, web
 
 from raftlock.gateways.http.problems import CONTENT_TYPE, Problem
 from raftlock.gateways.local.model import Caller
@@ -104,11 +105,6 @@ class Protocol(web.RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         """Send a response, after breaking the reference cycles of its errors."""
         _drop_traceback(resp)
-        match_info = getattr(request, "_match_info", None)
-        if match_info is not None and match_info.http_exception is not None:
-            _drop_traceback(match_info.http_exception)
-            # The route of a 404 or 405 is created for this one request, and refers to itself.
-            vars(match_info.route).clear()
         try:
             return await super().finish_response(request, resp, start_time)
         finally:
@@ -140,6 +136,18 @@ class Protocol(web.RequestHandler):
         return Problem("internal", why)
 
 
+async def meet_expectation(request: web.BaseRequest) -> None:
+    """Tell a client that sent `Expect: 100-continue` to send its body, and refuse any other expectation."""
+    if request.version != HttpVersion11:
+        return
+    if request.headers["Expect"].lower() != "100-continue":
+        raise web.HTTPExpectationFailed(text="the only supported Expect is 100-continue\n")
+    await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+    # The response itself has not started, so an error can still be answered.
+    request.writer.output_size = 0
+    await request.writer.drain()
+
+
 def _same_key(one: str | None, other: str | None) -> bool:
     if one is None or other is None:
         return one is other
@@ -154,8 +162,8 @@ def _drop_traceback(raised: object) -> None:
 
 
 def new_id() -> str:
-    """Generate a request ID."""
-    return secrets.token_hex(8)
+    """Generate a request ID. It is no secret."""
+    return random.randbytes(8).hex()
 
 
 def as_response(problem: Problem, request_id: str) -> web.Response:

@@ -1,11 +1,11 @@
-"""A node's HTTP server: its lifecycle, and the middleware that limits, times and counts requests."""
+"""A node's HTTP server: its lifecycle, and the checks, timing and counting that all requests share."""
 
 import asyncio
 import logging
 import random
 import secrets
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from typing import cast
 
@@ -20,7 +20,14 @@ from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.http.locks import CALLER, LockHandlers
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem, problem_of
-from raftlock.gateways.http.protocol import REQUEST_ID, Protocol, as_response, new_id
+from raftlock.gateways.http.protocol import (
+    REQUEST_ID,
+    Protocol,
+    as_response,
+    meet_expectation,
+    new_id,
+)
+from raftlock.gateways.http.routes import Routes
 from raftlock.gateways.http.watch import WatchHandler
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
@@ -31,7 +38,6 @@ from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
 from raftlock.transport.connections import address_text
 from raftlock_wire.limits import (
-    HTTP_BODY_SIZE_MAX,
     HTTP_IDLE_TIMEOUT_S,
     NONCE_SIZE,
 )
@@ -47,12 +53,8 @@ REQUEST_ID_SIZE_MAX = 128
 CONNECTIONS_OPEN = "raftlock_client_connections_open"
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
-type Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-
-
-def clock_s() -> float:
-    """Read a clock that includes system suspend where possible, so that a suspend cannot extend a lease."""
-    return time.clock_gettime(_CLOCK)
+clock_s = partial(time.clock_gettime, _CLOCK)
+"""Reads a clock that includes system suspend where possible, so that a suspend cannot extend a lease."""
 
 
 class HttpServer:
@@ -72,16 +74,14 @@ class HttpServer:
             count_idle=self._count_idle,
         )
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
-        app = web.Application(client_max_size=HTTP_BODY_SIZE_MAX, middlewares=[self._middleware])
-        LockHandlers(self._client).add_to(app.router)
-        WatchHandler(self._client).add_to(app.router)
-        RecordsHandler(self._client, self._oldest_record).add_to(app.router)
-        NodeHandlers(node, exposition).add_to(app.router)
+        self._routes = Routes()
+        LockHandlers(self._client).add_to(self._routes)
+        WatchHandler(self._client).add_to(self._routes)
+        RecordsHandler(self._client, self._oldest_record).add_to(self._routes)
+        NodeHandlers(node, exposition).add_to(self._routes)
         # A disconnect cancels the handler, which is how a waiting acquire is withdrawn and a watch is closed.
-        self._runner = web.AppRunner(
-            app,
-            handler_cancellation=True,
-            shutdown_timeout=STOP_TIMEOUT_S,
+        self._runner = web.ServerRunner(
+            web.Server(self._serve, handler_cancellation=True), shutdown_timeout=STOP_TIMEOUT_S
         )
         self._hosts = HostCheck(node.config)
         self._guards: Guards | None = None
@@ -134,12 +134,13 @@ class HttpServer:
 
     # Requests
 
-    @web.middleware
-    async def _middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Track a request for the connection guard and the metrics, and add its ID to the response."""
+    async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Answer a request with its ID, and track it for the connection guard and the metrics."""
         assert self._guards is not None
+        if request.headers.get("Expect"):
+            await meet_expectation(request)
         transport = request.transport
-        route = _route(request)
+        route, handler = self._routes.find(request)
         request[REQUEST_ID] = request_id = id_of(request)
         began_s = time.monotonic()
         code = BUG
@@ -147,7 +148,11 @@ class HttpServer:
         request.content.on_eof(partial(self._guards.request_is_complete, transport))
         self._in_progress += 1
         try:
-            response = await self._answer(request, handler)
+            try:
+                self._check_host(request)
+                response = await handler(request)
+            except (Problem, Refused, NotServed) as error:
+                response = _refusal(error, request_id)
             code = str(response.status)
             response.headers["X-Request-Id"] = request_id
             return response
@@ -161,21 +166,6 @@ class HttpServer:
             self._count(route, code, int((time.monotonic() - began_s) * 1e6))
             if log.isEnabledFor(logging.DEBUG):
                 self._trace(request, route, code)
-
-    async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        try:
-            self._check_host(request)
-            return await handler(request)
-        except Problem as problem:
-            return as_response(problem, request[REQUEST_ID])
-        except (Refused, NotServed) as error:
-            response = as_response(problem_of(error), request[REQUEST_ID])
-            if isinstance(error, Overloaded):
-                # If kept alive, the connection would occupy part of the reserve.
-                response.force_close()
-            return response
-        except web.HTTPException as error:
-            return as_response(_aiohttp_problem(error, request), request[REQUEST_ID])
 
     def _admit(self, caller: Caller, priority: Priority) -> None:
         if self._node.stopping:
@@ -200,7 +190,7 @@ class HttpServer:
         replica = self._node.replica
         return None if replica is None else replica.recorder.oldest
 
-    def _check_host(self, request: web.Request) -> None:
+    def _check_host(self, request: web.BaseRequest) -> None:
         host = request.headers.get("Host", "")
         if self._hosts.allows(host, request.path, has_key="Authorization" in request.headers):
             return
@@ -235,7 +225,7 @@ class HttpServer:
         }
 
     @staticmethod
-    def _trace(request: web.Request, route: str, code: str) -> None:
+    def _trace(request: web.BaseRequest, route: str, code: str) -> None:
         caller = request.get(CALLER)
         logs.event(
             log,
@@ -249,38 +239,16 @@ class HttpServer:
         )
 
 
-def _route(request: web.Request) -> str:
-    """Return the route's pattern, which unlike the path is safe as a metric label."""
-    resource = request.match_info.route.resource
-    return "unknown" if resource is None else resource.canonical
-
-
-def id_of(request: web.Request) -> str:
+def id_of(request: web.BaseRequest) -> str:
     """Return the client's X-Request-Id if it is safe to log, and otherwise a new ID."""
     given = request.headers.get("X-Request-Id", "")
     fits = 1 <= len(given) <= REQUEST_ID_SIZE_MAX and given.isascii() and given.isprintable()
     return given if fits else new_id()
 
 
-def _aiohttp_problem(error: web.HTTPException, request: web.Request) -> Problem:
-    """Convert one of aiohttp's refusals to a problem. Re-raise any other exception."""
-    match error:
-        case web.HTTPRequestEntityTooLarge():
-            return Problem(
-                "too-large",
-                f"the body is larger than {HTTP_BODY_SIZE_MAX} bytes",
-                field="body",
-                allowed=f"at most {HTTP_BODY_SIZE_MAX} bytes",
-            )
-        case web.HTTPMethodNotAllowed():
-            allowed = ", ".join(sorted(error.allowed_methods))
-            return Problem(
-                "method-not-allowed",
-                f"{request.method!a} is not supported on this path; use {allowed}",
-                allowed=allowed,
-            )
-        case web.HTTPNotFound():
-            there = "GET /api/v1/openapi.json lists the endpoints"
-            return Problem("not-found", f"no such path: {request.path!a}; {there}")
-        case _:
-            raise error
+def _refusal(error: Problem | Refused | NotServed, request_id: str) -> web.Response:
+    response = as_response(error if isinstance(error, Problem) else problem_of(error), request_id)
+    if isinstance(error, Overloaded):
+        # If kept alive, the connection would occupy part of the reserve.
+        response.force_close()
+    return response

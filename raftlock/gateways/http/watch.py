@@ -12,6 +12,7 @@ from aiohttp import web
 from raftlock.gateways.http import queries, views
 from raftlock.gateways.http.locks import NO_STORE, caller_of
 from raftlock.gateways.http.protocol import REQUEST_ID
+from raftlock.gateways.http.routes import Routes
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import Overloaded, WatchClosed
 from raftlock.gateways.local.watch import Batch, LocalWatch
@@ -40,11 +41,11 @@ class WatchHandler:
         self._open = 0
         self._encoding = asyncio.Lock()
 
-    def add_to(self, router: web.UrlDispatcher) -> None:
+    def add_to(self, routes: Routes) -> None:
         """Add the route."""
-        router.add_get(PATH, self.watch, allow_head=False)
+        routes.add(("GET",), PATH, self.watch)
 
-    async def watch(self, request: web.Request) -> web.StreamResponse:
+    async def watch(self, request: web.BaseRequest) -> web.StreamResponse:
         """GET …?resource=&prefix=&after=."""
         query = queries.query_of(request.rel_url.raw_query_string)
         wanted = queries.watch(query, request.headers.get("Last-Event-ID"))
@@ -58,7 +59,7 @@ class WatchHandler:
         finally:
             self._open -= 1
 
-    async def _stream(self, request: web.Request, watch: LocalWatch) -> web.StreamResponse:
+    async def _stream(self, request: web.BaseRequest, watch: LocalWatch) -> web.StreamResponse:
         response = web.StreamResponse(headers={**HEADERS, "X-Request-Id": request[REQUEST_ID]})
         response.force_close()
         try:

@@ -11,7 +11,7 @@ leader times the wait out, and an offer that nobody accepts passes to the next w
 The gateway cannot know which grants a caller keeps, so an acquire names none, and never ends in DEADLOCK (P6).
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
@@ -104,8 +104,8 @@ class Acquisition:
 
     # Requesting
 
-    async def _call(self, op: Op, *fields: object) -> Reply:
-        return await self._connection.call(op, *fields, until_s=self._clock() + ANSWER_TIMEOUT_S)
+    def _call(self, op: Op, *fields: object) -> Awaitable[Reply]:
+        return self._connection.call(op, *fields, until_s=self._clock() + ANSWER_TIMEOUT_S)
 
     async def _open_session(self) -> Session:
         try:

@@ -7,7 +7,9 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
 
 from raftlock.gateways.local.deadline import Deadline
 from raftlock.gateways.local.errors import (
@@ -30,9 +32,10 @@ from raftlock_wire.answers import (
     Pushed,
     Renewed,
 )
-from raftlock_wire.codec import pack, unpack
-from raftlock_wire.limits import FRAME_MESSAGES_MAX, PROTOCOL_VERSION
+from raftlock_wire.codec import unpack_own
+from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 type Array = tuple[Any, ...]
@@ -50,7 +53,7 @@ _HELLO_ID = 1
 _RETRY = frozenset({int(Status.NO_QUORUM), int(Status.UNKNOWN), int(Status.OVERLOADED)})
 
 
-class Reply(NamedTuple):
+class Reply(Struct, frozen=True):
     """An answer that is not retried, with the send times that a lease is counted from."""
 
     array: Array
@@ -138,7 +141,7 @@ class LocalConnection:
         hello = (
             int(Op.HELLO), self._take_id(), PROTOCOL_VERSION, PROTOCOL_VERSION, None, self._credentials, client_name,
         )  # fmt: skip
-        self._node.client_frame(self, pack([hello]))
+        self._node.client_frame(self, pack_own([hello]))
 
     def finish(self) -> None:
         """Detach from the node. As with any disconnect, this releases no lock."""
@@ -150,7 +153,7 @@ class LocalConnection:
 
     def send(self, payload: bytes) -> None:
         """Dispatch a frame of answers and events."""
-        _leader, *messages = unpack(payload, array_count_max=FRAME_MESSAGES_MAX + 1)
+        _leader, *messages = unpack_own(payload)
         for message in messages:
             request_id = message[0]
             if request_id == 0:
@@ -192,19 +195,16 @@ class LocalConnection:
         unknown = False
         why = "the cluster did not respond"
         retry_after_ms = 0
-        first_sent_s = self.clock()
+        first_sent_s = sent_s = self.clock()
         while not self.closed_because:
             attempts += 1
-            sent_s = self.clock()
             array = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
             if self._credentials_refused:
                 raise InvalidCredentials(unknown=False, why=self.closed_because)
             reply = None
             if array is not None:
-                head = Answer.from_array(array)
-                reply = Reply(
-                    array, Status(head.status), head.final, first_sent_s, sent_s, attempts
-                )
+                _, status, final = array[:3]
+                reply = Reply(array, Status(status), final, first_sent_s, sent_s, attempts)
                 if _is_from_old_leader(reply):
                     raise LeaderTooOld(unknown=unknown, why=UPGRADING)
                 if not _needs_retry(reply):
@@ -220,6 +220,7 @@ class LocalConnection:
                 break
             backoff_s = min(backoff_s * 2, BACKOFF_MAX_S)
             await asyncio.sleep(pause_s)
+            sent_s = self.clock()
         raise NotServed(
             unknown=unknown, why=self.closed_because or why, retry_after_ms=retry_after_ms
         )
@@ -229,7 +230,7 @@ class LocalConnection:
         self._awaited_id = self._take_id()
         self._answer = asyncio.get_running_loop().create_future()
         self._unanswered += 1
-        self._node.client_frame(self, pack([(int(op), self._awaited_id, *fields)]))
+        self._node.client_frame(self, pack_own([(int(op), self._awaited_id, *fields)]))
         self._deadline.set(timeout_s, self._end_attempt)
         try:
             return await self._answer
