@@ -86,8 +86,7 @@ def test_the_seeds_hold_every_kind_of_chunk_and_of_effect():
     snapshots_, rows = TARGETS["snapshot-state"], TARGETS["audit-rows"]
     kinds = {codec.unpack(chunk)[0] for seed in snapshots_.seeds() for chunk in codec.unpack(seed)}
     records = map(codec.unpack, rows.seeds())
-    results = [decode_results(codec.pack(results), groups, 9) for groups, results in records]
-    effects = {effect[0] for one in results for effect in one.effects}
+    effects = {effect[0] for _, (_, its_effects, *_) in records for effect in its_effects}
 
     assert (kinds, effects) == (set(range(chunks.KEY_EVENTS + 1)), set(Effect))
 

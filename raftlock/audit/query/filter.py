@@ -1,11 +1,12 @@
 """The filter of an audit query, and the statistics collected while answering it."""
 
 import threading
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cached_property
 
-from raftlock.audit.query.rows import Row
+from raftlock.audit.query.rows import Row, rows_of
 from raftlock.audit.segments.format import Header, Record
 
 
@@ -35,10 +36,24 @@ class RowFilter:
         since, until = self._times
         return (not since or row["time"] >= since) and (not until or row["time"] < until)
 
+    def rows_in(self, record: Record) -> Iterator[Row]:
+        """Return an entry's matching rows. Iterating raises BadFrame if it is malformed."""
+        if not self.may_fit(record):
+            return iter(())
+        return filter(self.fits, rows_of(record)) if self.selects else rows_of(record)
+
+    @cached_property
+    def selects(self) -> bool:
+        """Whether any row can fail to match."""
+        return bool(self._equal or self.prefix is not None or self.since or self.until)
+
     def may_fit(self, record: Record) -> bool:
         """Return whether a record may have a matching row, by searching its undecoded bytes."""
         data, results = record.entry.data, record.results
-        return all(needle in data or needle in results for needle in self._needles)
+        for needle in self._needles:  # noqa: SIM110  # a generator would double the time of a scan
+            if needle not in data and needle not in results:
+                return False
+        return True
 
     def may_fit_segment(self, header: Header) -> bool:
         """Return whether a segment's time range overlaps the query's."""

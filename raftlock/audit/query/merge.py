@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 
 from raftlock.audit.query.filter import Cost, RowFilter
-from raftlock.audit.query.rows import Row, rows_of
+from raftlock.audit.query.rows import Row
 from raftlock.audit.segments.format import AuditDamaged, Header, Record, parse_name
 from raftlock.audit.segments.reader import Directory, Follower
 from raftlock.audit.stores.manifest import Shipped
@@ -187,11 +187,7 @@ def _node_rows(
             yield from span.rows
             continue
         cost.records += 1
-        if question.may_fit(span.record):
-            for number, row in enumerate(rows_of(span.record)):
-                if question.fits(row):
-                    fields = {name: value for name, value in row.items() if value is not None}
-                    yield {"index": row["index"], "position": number, **fields}
+        yield from question.rows_in(span.record)
     if before == INDEX_MAX:
         if _lost_from(nodes, position) == position + 1:
             cost.missing.append((position + 1, 0))

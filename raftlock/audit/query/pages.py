@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftlock.audit.query.filter import RowFilter
-from raftlock.audit.query.rows import Row, rows_of
+from raftlock.audit.query.rows import rows_of
 from raftlock.audit.segments.format import (
     BLOCK_HEADER_SIZE,
     BLOCK_SIZE_MAX,
@@ -30,7 +30,7 @@ from raftlock.audit.segments.format import (
 from raftlock.audit.segments.ports import Files as Files  # part of this interface
 from raftlock.audit.segments.writer import PENDING
 from raftlock_wire import limits
-from raftlock_wire.codec import pack
+from raftlock_wire.own import pack_own
 
 
 class Place(NamedTuple):
@@ -87,6 +87,8 @@ class PageReader:
         self._first = 0
         self._offsets: list[int] = []
         """Block offsets of the segment that starts at `_first`. Finishing it does not move them."""
+        self._first_indexes: dict[int, int] = {}
+        """The index with which each of those blocks begins, by offset, as far as it was needed."""
 
     def read(self, question: RowFilter, start: Place, bounds: Bounds) -> Page:
         """Return a page. Raise AuditDamaged for a damaged segment, BadFrame for a bad entry."""
@@ -156,7 +158,7 @@ class PageReader:
     def _locate(self, first: int, name: str) -> None:
         """Extend the cached block offsets to cover all complete blocks of a segment."""
         if self._first != first:
-            self._first, self._offsets = first, []
+            self._first, self._offsets, self._first_indexes = first, [], {}
         end, offset = self._files.size(name), HEADER_SIZE
         if self._offsets:
             offset = self._offsets[-1]
@@ -182,8 +184,10 @@ class PageReader:
             raise AuditDamaged(file=name, offset=offset, problem=error.problem) from error
 
     def _first_index(self, name: str, offset: int) -> int:
-        record = next(decode_records(self._block(name, offset), file=name, offset=offset))
-        return int(record.entry.index)
+        if offset not in self._first_indexes:
+            record = next(decode_records(self._block(name, offset), file=name, offset=offset))
+            self._first_indexes[offset] = record.entry.index
+        return self._first_indexes[offset]
 
 
 class _PageBuilder:
@@ -220,24 +224,19 @@ class _PageBuilder:
             raise _Full
 
     def _rows(self, record: Record) -> None:
-        page, bounds = self.page, self._bounds
+        page, bounds, question = self.page, self._bounds, self.question
         index = int(record.entry.index)
         skip = page.next.position if index == page.next.index else 0
+        rows, goes_on, selects = page.rows, bounds.goes_on, question.selects
         for position, row in enumerate(rows_of(record)):
-            in_time = bounds.goes_on()
-            if position < skip or not self.question.fits(row):
+            in_time = goes_on()
+            if position < skip or (selects and not question.fits(row)):
                 continue
-            full = len(page.rows) >= bounds.records or self._size >= bounds.size
-            if full or (page.rows and not in_time):
+            if len(rows) >= bounds.records or self._size >= bounds.size or (not in_time and rows):
                 page.next = Place(index, position)
                 raise _Full
-            if not self.question.cycles:
+            if not question.cycles:
                 row.pop("cycle", None)
-            encoded = pack(_with_position(index, position, row))
+            encoded = pack_own(row)
             self._size += len(encoded)
-            page.rows.append(encoded)
-
-
-def _with_position(index: int, position: int, row: Row) -> Row:
-    fields = {name: value for name, value in row.items() if value is not None}
-    return {"index": index, "position": position, **fields}
+            rows.append(encoded)

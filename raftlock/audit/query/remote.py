@@ -1,7 +1,9 @@
 """Reads a remote node's records page by page, for merged queries and for `audit tail`."""
 
 import time
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from operator import itemgetter
 from typing import Protocol
 
 from raftlock.audit.query.filter import RowFilter
@@ -42,6 +44,7 @@ type Ask = Callable[[RowFilter, int, int], RemotePage]
 
 
 POLLS_MAX, POLL_EVERY_S = 30, 0.1
+_INDEX = itemgetter("index")
 
 
 class CatchUpWait:
@@ -82,9 +85,8 @@ class Remote:
         while index < before:
             page = self._ask(question, index, position)
             rows = [*partial, *page.records]
-            done = [row for row in rows if row["index"] < page.next_index]
-            partial = [row for row in rows if row["index"] >= page.next_index]
-            yield from _spans(page.spans, done, before)
+            partial = rows[bisect_left(rows, page.next_index, key=_INDEX) :]
+            yield from _spans(page.spans, rows, before)
             index, position = page.next_index, page.next_position
             applied_index = applied_index or page.applied_index
             if page.complete and not catch_up.should_retry(page, applied_index):
@@ -97,7 +99,8 @@ def _spans(found: Sequence[tuple[int, int]], rows: Sequence[Row], before: int) -
         if first >= before:
             return
         last = min(last, before - 1)
-        yield Span(first, last, None, [row for row in rows if first <= row["index"] <= last])
+        start, end = bisect_left(rows, first, key=_INDEX), bisect_right(rows, last, key=_INDEX)
+        yield Span(first, last, None, rows[start:end])
 
 
 def last_rows(

@@ -5,12 +5,12 @@ its least used names are dropped and the report says so.
 """
 
 import heapq
-from collections import Counter
-from collections.abc import Callable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from operator import itemgetter
-from typing import Any
+from operator import attrgetter, itemgetter
+from typing import Any, NamedTuple
 
 from raftlock.audit.query.rows import Row
 
@@ -24,8 +24,11 @@ COUNTED = "refusals"
 """The operation of rows that summarise many refused requests, which are not logged individually."""
 OPEN = "not over yet"
 SERIES = ("granted", "refused", "queued", "expired", "forced")
-_WAITER = ("resource", "session", "slot", "n")
-_waiter = itemgetter(*_WAITER)
+_waiter = itemgetter("resource", "session", "slot", "n")
+_kind = itemgetter("operation", "status")
+
+type _Start = tuple[str, str, datetime]
+"""The owner of a hold or a wait, and when it began: as text, and parsed."""
 
 
 @dataclass(slots=True)
@@ -49,8 +52,7 @@ class LockUsage:
         return self.granted + self.refused + self.queued
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Interval:
+class Interval(NamedTuple):
     """A long hold or wait."""
 
     ms: float
@@ -60,37 +62,32 @@ class Interval:
     end: str
 
 
-class BoundedTable[Value]:
+class BoundedTable[Value](dict[Any, Value]):
     """A bounded `defaultdict` that drops the entries of least weight."""
 
     def __init__(
         self, make: Callable[[], Value], weight: Callable[[Value], float], *, size_max: int
     ) -> None:
         self._make, self._weight, self._size_max = make, weight, size_max
-        self._values: dict[Any, Value] = {}
         self.cut = False
         """Whether entries were dropped, so that the remaining counts may be too low."""
 
-    def __getitem__(self, name: Any) -> Value:
-        """Return the value of a name, creating it if needed."""
-        found = self._values.get(name)
-        if found is None:
-            if len(self._values) >= 2 * self._size_max:
-                self._values = dict(self.top(self._size_max))
-                self.cut = True
-            found = self._values[name] = self._make()
-        return found
+    def __missing__(self, name: Any) -> Value:
+        if len(self) >= 2 * self._size_max:
+            kept = self.top(self._size_max)
+            self.clear()
+            self.update(kept)
+            self.cut = True
+        value = self[name] = self._make()
+        return value
 
     def top(
         self, count: int, by: Callable[[Value], float] | None = None
     ) -> list[tuple[Any, Value]]:
         """Return the `count` entries of greatest weight, omitting those of weight 0."""
-        key = by or self._weight
-        found = heapq.nlargest(count, self._values.items(), key=lambda item: key(item[1]))
-        return [(name, value) for name, value in found if key(value) > 0]
-
-    def __len__(self) -> int:
-        return len(self._values)
+        weighed = zip(map(by or self._weight, self.values()), self.items(), strict=True)
+        found = sorted(weighed, key=itemgetter(0), reverse=True)[:count]
+        return [item for weight, item in found if weight > 0]
 
 
 @dataclass(slots=True)
@@ -101,8 +98,8 @@ class Timeline:
     width_s: float = 1.0
     bins: list[Counter[str]] = field(default_factory=list)
 
-    def add(self, seconds: float, what: str) -> None:
-        """Count an event. Times must not decrease."""
+    def add(self, seconds: float, what: str, count: int = 1) -> None:
+        """Count events. Times must not decrease."""
         if not self.bins:
             self.start = seconds // self.width_s * self.width_s
         number = int((seconds - self.start) / self.width_s)
@@ -113,7 +110,7 @@ class Timeline:
             number = int((seconds - self.start) / self.width_s)
         while len(self.bins) <= number:
             self.bins.append(Counter())
-        self.bins[number][what] += 1
+        self.bins[number][what] += count
 
 
 class Tally:
@@ -128,7 +125,7 @@ class Tally:
         self.operations: Counter[tuple[str, str]] = Counter()
         """By (operation, status)."""
         self.uses: BoundedTable[LockUsage] = BoundedTable(
-            LockUsage, lambda use: use.weight, size_max=names_max
+            LockUsage, attrgetter("weight"), size_max=names_max
         )
         self.expired_owners: BoundedTable[list[int]] = BoundedTable(
             lambda: [0], lambda n: n[0], size_max=names_max
@@ -141,124 +138,135 @@ class Tally:
         self.forced_count = 0
         self.holds: list[Interval] = []
         self.waits: list[Interval] = []
-        self.hold_times: Counter[int] = Counter()
-        """A histogram, keyed by the bit length of the duration in milliseconds."""
-        self.wait_times: Counter[int] = Counter()
+        self.hold_times: dict[int, int] = defaultdict(int)
+        """A histogram, keyed by the least n for which the duration is under 2**n milliseconds."""
+        self.wait_times: dict[int, int] = defaultdict(int)
         self.timeline = Timeline()
-        self._open: dict[str, dict[int, tuple[str, str]]] = {}
+        self._now = datetime.min
+        """`last`, parsed."""
+        self._events: dict[str, int] = defaultdict(int)
+        """What happened at that time and is not in the timeline yet."""
+        self._open: dict[str, dict[int, _Start]] = {}
         """By resource and token: each holder's owner and start. An exclusive grant replaces those
         with no recorded end.
         """
-        self._waiting: dict[tuple[str, int, int, int], tuple[str, str]] = {}
+        self._waiting: dict[tuple[str, int, int, int], _Start] = {}
         """By resource and acquire: the waiter's owner and start."""
 
-    def add(self, rows: Iterable[Row]) -> None:
+    def add(self, rows: Sequence[Row]) -> None:
         """Consume rows in log order."""
+        self.rows += len(rows)
+        self.operations.update(map(_kind, rows))
         for row in rows:
-            self.rows += 1
-            self.first = self.first or row["time"]
-            self.last = row["time"]
-            operation, status = row["operation"], row["status"]
-            self.operations[operation, status] += 1
-            handler = _HANDLERS.get(operation)
+            if row["time"] != self.last:
+                self._advance(row["time"])
+            handler = _HANDLERS.get(row["operation"])
             if handler is not None:
                 handler(self, row)
-            if operation == COUNTED:
-                who = row.get("principal") or ""
-                self.denied[operation, status, who, row["address"]][0] += row["count"]
-            elif status in DENIED:
+            if row["status"] in DENIED and row["operation"] != COUNTED:
                 who = row.get("owner") or row.get("principal") or ""
                 host = (row.get("address") or "").rpartition(":")[0]
-                self.denied[operation, status, who, host][0] += 1
+                self.denied[*_kind(row), who, host][0] += 1
+        self._count_events()
 
     def finish(self) -> None:
         """Count unfinished holds and waits up to the last record, so that leaked locks show up."""
         held = [(resource, token) for resource, tokens in self._open.items() for token in tokens]
         self.still_held = len(held)
         for resource, token in held:
-            self._ended({"resource": resource, "token": token, "time": self.last}, OPEN)
-        for key in list(self._waiting):
-            self._waited({**dict(zip(_WAITER, key, strict=True)), "time": self.last}, OPEN)
+            self._ended({"resource": resource, "token": token}, OPEN)
+        for waiter in list(self._waiting):
+            self._waited(waiter, OPEN)
 
-    def _count_event(self, row: Row, what: str) -> None:
-        self.timeline.add(datetime.fromisoformat(row["time"]).timestamp(), what)
+    def _advance(self, time: str) -> None:
+        self._count_events()
+        self.first = self.first or time
+        self.last, self._now = time, datetime.fromisoformat(time)
+
+    def _count_events(self) -> None:
+        for what, count in self._events.items():
+            self.timeline.add(self._now.timestamp(), what, count)
+        self._events.clear()
 
     def _acquire(self, row: Row) -> None:
         status = row["status"]
-        if status == "OK" and not row.get("repeated"):
+        if status == "OK" and "repeated" not in row:
             self._begin(row)
         elif status == "HELD":
             self.uses[row["resource"]].refused += 1
-            self._count_event(row, "refused")
+            self._events["refused"] += 1
         elif status == "QUEUED":
             key = _waiter(row)
             if key not in self._waiting:
-                self._waiting[key] = row["owner"], row["time"]
+                self._waiting[key] = row["owner"], self.last, self._now
                 self.uses[row["resource"]].queued += 1
-                self._count_event(row, "queued")
+                self._events["queued"] += 1
 
     def _begin(self, row: Row) -> None:
-        holder = {row["token"]: (row.get("owner", ""), row["time"])}
+        resource = row["resource"]
+        holder = {row["token"]: (row.get("owner", ""), self.last, self._now)}
         if "shared" in row or "limit" in row:
-            self._open.setdefault(row["resource"], {}).update(holder)
+            self._open.setdefault(resource, {}).update(holder)
         else:
-            self._open[row["resource"]] = holder
-        self.uses[row["resource"]].granted += 1
-        self._count_event(row, "granted")
+            self._open[resource] = holder
+        self.uses[resource].granted += 1
+        self._events["granted"] += 1
 
     def _offer(self, row: Row) -> None:
-        self._waited(row, "offered")
+        self._waited(_waiter(row), "offered")
         # The time until the offer is accepted counts as part of the hold.
         self._begin(row)
 
-    def _waited(self, row: Row, end: str) -> None:
-        waiting = self._waiting.pop(_waiter(row), None)
+    def _waited(self, waiter: tuple[str, int, int, int], end: str) -> None:
+        waiting = self._waiting.pop(waiter, None)
         if waiting is None:
             return
-        resource, (owner, since) = row["resource"], waiting
-        ms = _ms(since, row["time"])
+        resource, (owner, since, began) = waiter[0], waiting
+        ms = (self._now - began).total_seconds() * 1_000
         use = self.uses[resource]
         use.waited_ms += ms
         use.waited_max_ms = max(use.waited_max_ms, ms)
-        if end != OPEN:
-            self.wait_times[_power(ms)] += 1
-        _keep(self.waits, Interval(ms, resource, owner, since, end))
+        _count((ms, resource, owner, since, end), self.wait_times, self.waits)
 
     def _ended(self, row: Row, end: str) -> None:
         resource = row["resource"]
-        holders = self._open.get(resource, {})
+        holders = self._open.get(resource)
+        if holders is None:
+            return
         holder = holders.pop(row["token"], None)
         if not holders or not ("shared" in row or "limit" in row or end == OPEN):
-            self._open.pop(resource, None)
+            del self._open[resource]
         if holder is None:
             return
-        owner, since = holder
-        ms = _ms(since, row["time"])
+        owner, since, began = holder
+        ms = (self._now - began).total_seconds() * 1_000
         use = self.uses[resource]
         use.held_ms += ms
-        use.held_max_ms = max(use.held_max_ms, ms)
-        if end != OPEN:
-            self.hold_times[_power(ms)] += 1
-        _keep(self.holds, Interval(ms, resource, owner, since, end))
+        if ms > use.held_max_ms:
+            use.held_max_ms = ms
+        _count((ms, resource, owner, since, end), self.hold_times, self.holds)
 
     def _release(self, row: Row) -> None:
         if row["status"] == "OK":
             self._ended(row, "released")
 
+    def _refusals(self, row: Row) -> None:
+        self.denied[*_kind(row), row.get("principal") or "", row["address"]][0] += row["count"]
+
     def _expire(self, row: Row) -> None:
         self._ended(row, "expired")
         self.uses[row["resource"]].expired += 1
         self.expired_owners[row.get("owner", "")][0] += 1
-        self._count_event(row, "expired")
+        self._events["expired"] += 1
 
     def _force(self, row: Row) -> None:
         if row["status"] == "OK":
             self.forced_count += 1
-            owner, _ = self._open.get(row["resource"], {}).get(row["token"], ("", ""))
+            owner, *_ = self._open.get(row["resource"], {}).get(row["token"], ("",))
             # From state machine version 6, the row has its own owner, which takes precedence.
             self.forced.append({"owner": owner, **row})
             del self.forced[:-FORCED_MAX]
-            self._count_event(row, "forced")
+            self._events["forced"] += 1
 
 
 _HANDLERS: dict[str, Callable[[Tally, Row], None]] = {
@@ -267,24 +275,20 @@ _HANDLERS: dict[str, Callable[[Tally, Row], None]] = {
     "release": Tally._release,
     "expire": Tally._expire,
     "end": lambda tally, row: tally._ended(row, row.get("reason", "")),
-    "timeout": lambda tally, row: tally._waited(row, "its wait was over"),
-    "wait_end": lambda tally, row: tally._waited(row, row.get("reason", "")),
+    "timeout": lambda tally, row: tally._waited(_waiter(row), "its wait was over"),
+    "wait_end": lambda tally, row: tally._waited(_waiter(row), row.get("reason", "")),
     "force_release": Tally._force,
+    COUNTED: Tally._refusals,
 }
 
 
-def _ms(since: str, until: str) -> float:
-    delta = datetime.fromisoformat(until) - datetime.fromisoformat(since)
-    return delta.total_seconds() * 1_000
-
-
-def _power(ms: float) -> int:
-    """Return a duration's histogram bucket: the least n with ms < 2**n."""
-    return max(0, int(ms).bit_length())
-
-
-def _keep(longest: list[Interval], one: Interval) -> None:
+def _count(
+    interval: tuple[float, str, str, str, str], histogram: dict[int, int], longest: list[Interval]
+) -> None:
+    """Add the fields of an `Interval` to a histogram if it is over, and to a heap if it is long."""
+    if interval[-1] != OPEN:
+        histogram[int(interval[0]).bit_length()] += 1
     if len(longest) < LONGEST:
-        heapq.heappush(longest, one)
-    elif one > longest[0]:
-        heapq.heapreplace(longest, one)
+        heapq.heappush(longest, Interval(*interval))
+    elif interval > longest[0]:
+        heapq.heapreplace(longest, Interval(*interval))

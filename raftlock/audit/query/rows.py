@@ -5,14 +5,15 @@ Whatever concerns several resources has one row for each, which does not name th
 """
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any
 
 from raftlock.audit.query import key_rows
-from raftlock.audit.segments.format import Record, decode_groups
+from raftlock.audit.segments.format import Record
 from raftlock.audit.segments.results import decode_results
-from raftlock.locks import operations
+from raftlock.locks import VERSIONS, operations
 from raftlock_wire import requests as r
 from raftlock_wire.cycles import in_words
 from raftlock_wire.effects import Effect
@@ -23,6 +24,7 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 type Row = dict[str, Any]
+type _Fields = Sequence[Any]
 
 _TIMERS = (
     r.ExpireLock,
@@ -52,7 +54,16 @@ _REASONS: dict[type[r.Request], str] = {
 _SHOWN_AS = {Op.LOGGED_RENEW: Op.RENEW, Op.ACQUIRE_CLAIMS: Op.ACQUIRE}
 _NAMES = {int(op): _SHOWN_AS.get(op, op).name.lower() for op in Op}
 _STATUSES = {int(status): status.name for status in Status}
-_COLUMNS = {kind: op.audit.split() for kind, op in operations.OPERATIONS.items() if op.handler}
+_SHOWN = {
+    kind: (_NAMES[kind.code], op.audit.split())
+    for kind, op in operations.OPERATIONS.items()
+    if op.handler
+}
+"""The operation and the columns of each logged command."""
+_DERIVED = frozenset(
+    {r.ChangeMetadata, r.ForceRelease, r.Recover, r.ChangeSetting, r.ShortenRecoveryWait}
+)
+_OK = int(Status.OK)
 _EFFECTS = ("session_end", "expire", "end", "offer", "timeout", "wait_end", "deadlock")
 _WITH_PROBLEM = frozenset(
     {Status.FORBIDDEN, Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, Status.OVERLOADED}
@@ -62,7 +73,7 @@ TIMERS = tuple(sorted(_NAMES[kind.code] for kind in _TIMERS))
 """Operations that are shown only with `everything`, and are not shipped."""
 OPERATIONS = tuple(
     sorted(
-        {_NAMES[kind.code] for kind in _COLUMNS if kind not in (*_TIMERS, r.MemberChange)}
+        {_NAMES[kind.code] for kind in _SHOWN if kind not in (*_TIMERS, r.MemberChange)}
         | {_NAMES[kind.code] for kind in r.MemberRequest.__subclasses__()}
         | {*_EFFECTS, *key_rows.OPERATIONS.values(), "membership"}
     )
@@ -70,85 +81,233 @@ OPERATIONS = tuple(
 """Every other operation that a row may have."""
 
 
+_decode_groups = VERSIONS[max(VERSIONS)].decode
+"""The latest version of the state machine has the commands of all earlier ones."""
+_MALFORMED = (
+    ArithmeticError, AttributeError, LookupError, OSError, RecursionError, TypeError, ValueError,
+)  # fmt: skip
+
+
 def iso(wall_us: int) -> str:
     """Return a time in UTC, to the microsecond."""
-    whole = datetime.fromtimestamp(wall_us // 1_000_000, UTC)
-    return f"{whole:%Y-%m-%dT%H:%M:%S}.{wall_us % 1_000_000:06d}Z"
+    return f"{_iso_second(wall_us // 1_000_000)}.{wall_us % 1_000_000:06d}Z"
+
+
+@lru_cache(maxsize=1)
+def _iso_second(wall_s: int) -> str:
+    return f"{datetime.fromtimestamp(wall_s, UTC):%Y-%m-%dT%H:%M:%S}"
 
 
 def rows_of(record: Record, *, everything: bool = False) -> Iterator[Row]:
     """Yield the rows of an entry, in the order of events. Raise BadFrame if it is malformed.
 
-    `everything` adds the leader's timers that had no effect.
+    No field is None. `everything` adds the leader's timers that had no effect, which shifts the
+    `position` of later rows.
     """
     entry = record.entry
     try:
-        base: Row = {"index": entry.index, "time": iso(entry.wall_us)}
-        if entry.kind is EntryKind.MEMBERSHIP:
+        if entry.kind is EntryKind.BATCH:
+            yield from _Batch(entry.index, iso(entry.wall_us), everything).rows(record)
+        elif entry.kind is EntryKind.MEMBERSHIP:
             members = [
                 {"id": m.node_id, "peer": m.peer_address, "learner": m.learner}
                 for m in decode_membership(entry.data).members
             ]
-            yield {**base, "operation": "membership", "status": "OK", "members": members}
-        elif entry.kind is EntryKind.BATCH:
-            yield from (base | row for row in _batch_rows(record, everything=everything))
-    except (ArithmeticError, LookupError, OSError, TypeError, ValueError) as error:
+            place: Row = {"index": entry.index, "position": 0, "time": iso(entry.wall_us)}
+            yield place | {"operation": "membership", "status": "OK", "members": members}
+    except _MALFORMED as error:
         raise BadFrame(f"entry {entry.index} is malformed: {error}") from error
 
 
-def _batch_rows(record: Record, *, everything: bool) -> Iterator[Row]:
-    index, groups = record.entry.index, decode_groups(record.entry.data)
-    answers, effects, owners = decode_results(record.results, groups, index)
-    next_owners = deque(owners)
-    caused: dict[tuple[int, int], list[Sequence[Any]]] = {}
-    for code, group, position, *fields in effects:
-        caused.setdefault((group, position), []).append((code, *fields))
-    current: set[int] = set()
-    renewals: dict[int, int] = {}
-    for number, (group, given) in enumerate(zip(groups, answers, strict=True)):
-        principal, address, *requests = group
-        pairs = zip(map(r.from_fields, requests), given, strict=True)
-        for position, (request, answer) in enumerate(pairs):
-            if isinstance(request, r.Refusals):
-                yield from _refusals(request)
-                continue
-            if isinstance(request, r.MemberChange):
-                yield _member_change(request)
-                continue
-            if isinstance(request, r.RenewalCounts):
-                renewals.update(request.counts)
-                continue
-            its_effects = caused.get((number, position), ())
-            rows = [_effect(request, *one) for one in its_effects if one[0] != Effect.CLAIMS]
-            if isinstance(request, _TIMERS):
-                if everything and not rows:
-                    rows = [_command(request, answer, index, current)]
-            elif rows and isinstance(request, r.WriteKeys):
-                rows = [row | {"principal": principal, "address": address} for row in rows]
-            else:
-                row = _command(request, answer, index, current)
-                row["principal"], row["address"] = principal, address
-                if owners and isinstance(request, r.LeaseRequest) and row["status"] == "OK":
-                    row["owner"] = next_owners.popleft()
-                if isinstance(request, r.LoggedRenew) and not request.resource:
-                    row = {name: row[name] for name in row if name not in ("resource", "owner")}
-                own = _for_each_name(row, request, its_effects)
-                # An acquire first clears away dead holders and its slot's earlier wait.
-                rows = rows + own if isinstance(request, _ACQUIRES) else own + rows
-            if renewals and isinstance(request, r.LeaseRequest) and request.token in renewals:
-                _add_renewals(rows, request.token, renewals)
-            yield from rows
-    for token, count in renewals.items():
-        # Their expiry found nothing to end, because the lease was renewed meanwhile.
-        yield {"operation": "renewals", "status": "OK", "token": token, "renewals": count}
+class _Batch:
+    """The state of reading one entry. `_ROWS` says which method makes the rows of a command."""
 
+    def __init__(self, index: int, time: str, everything: bool) -> None:
+        self._index, self._time, self._everything = index, time, everything
+        self._principal = self._address = ""
+        """The sender of the present command."""
+        self._owners: deque[str] | None = None
+        self._current: set[int] = set()
+        """The tokens whose rev this entry has set so far."""
+        self._renewals: dict[int, int] = {}
+        """The counts of unlogged renewals that no row has shown yet, by token."""
 
-def _for_each_name(row: Row, request: r.Request, effects: Sequence[Sequence[Any]]) -> list[Row]:
-    """Return a command's row once for each claim of the acquire, or of the grant that it names."""
-    if isinstance(request, r.AcquireClaims):
-        claims = [(claim.resource, claim.weight, claim.limit) for claim in request.claims]
-    else:
+    def rows(self, record: Record) -> Iterator[Row]:
+        """Yield the entry's rows."""
+        groups = _decode_groups(record.entry.data)
+        answers, effects, owners = decode_results(record.results, groups, self._index)
+        self._owners = deque(owners) if owners else None
+        caused: dict[tuple[int, int], list[_Fields]] = {}
+        for code, group, at, *fields in effects:
+            caused.setdefault((group, at), []).append((code, *fields))
+        position, renewals = 0, self._renewals
+        for number, group in enumerate(groups):
+            self._principal, self._address, *requests = group
+            given = answers[number]
+            if len(given) != len(requests):
+                raise ValueError(f"{len(given)} answers for {len(requests)} requests")
+            for at, request in enumerate(requests):
+                its_effects = caused.get((number, at), ()) if caused else ()
+                rows = _ROWS[type(request)](self, request, given[at], its_effects)
+                if renewals and isinstance(request, r.LeaseRequest) and request.token in renewals:
+                    _add_renewals(rows, request.token, renewals)
+                for row in rows:
+                    row["position"] = position
+                    position += 1
+                    yield row
+        for token, count in renewals.items():
+            # Their expiry found nothing to end, because the lease was renewed meanwhile.
+            row = {"operation": "renewals", "status": "OK", "token": token, "renewals": count}
+            yield self._placed(row) | {"position": position}
+            position += 1
+
+    def acquire(
+        self, request: r.AnyAcquire, answer: _Fields, effects: Sequence[_Fields]
+    ) -> list[Row]:
+        """Return the rows of an acquire."""
+        status = answer[1]
+        row = {
+            "index": self._index,
+            "position": 0,
+            "time": self._time,
+            "operation": "acquire",
+            "status": _STATUSES[status],
+            "resource": request.resource,
+            "owner": request.owner,
+            "session": request.session,
+            "slot": request.slot,
+            "n": request.n,
+            "ttl_ms": request.ttl_ms,
+            "wait_ms": request.wait_ms,
+        }
+        if not request.ttl_ms:
+            del row["ttl_ms"]
+        if request.metadata:
+            row["metadata"] = request.metadata
+        if status == _OK:
+            _, _, _, _, token, rev = answer
+            row["token"] = token
+            # A retry gets the outcome of the first attempt, not a second grant (R2).
+            if rev != self._index or token in self._current:
+                row["repeated"] = True
+            self._current.add(token)
+        else:
+            row |= _not_granted(status, answer[3:])
+        row["principal"] = self._principal
+        row["address"] = self._address
+        rows = [row]
+        if type(request) is r.AcquireClaims:
+            rows = _for_each_name(row, [(c.resource, c.weight, c.limit) for c in request.claims])
+        # An acquire first clears away dead holders and its slot's earlier wait.
+        return self._caused(request, effects) + rows if effects else rows
+
+    def lease_request(
+        self, request: r.LeaseRequest, answer: _Fields, effects: Sequence[_Fields]
+    ) -> list[Row]:
+        """Return the rows of a command that names a grant: one for each of the grant's names."""
+        kind = type(request)
+        if kind is r.LoggedRenew:
+            answer = (0, answer[0], True, *answer[1:])
+        row = self._command(request, answer)
+        row["principal"] = self._principal
+        row["address"] = self._address
+        if answer[1] == _OK:
+            if self._owners is not None:
+                row["owner"] = self._owners.popleft()
+            if kind is r.LoggedRenew or kind is r.ChangeTtl:
+                self._current.add(request.token)
+        if not request.resource:
+            # The lease is one of the key space.
+            row = {name: row[name] for name in row if name not in ("resource", "owner")}
+        if not effects:
+            return [row]
         claims = [claim for code, *rest in effects if code == Effect.CLAIMS for claim in rest[0]]
+        return _for_each_name(row, claims) + self._caused(request, effects)
+
+    def key_request(
+        self, request: r.KeyRequest, answer: _Fields, effects: Sequence[_Fields]
+    ) -> list[Row]:
+        """Return the rows of a command of the key space. A write is shown by its changes, if any."""
+        sender = {"principal": self._principal, "address": self._address}
+        rows = self._caused(request, effects)
+        if rows and isinstance(request, r.WriteKeys):
+            return [row | sender for row in rows]
+        _, status, _, *fields = answer
+        row = {"operation": _NAMES[request.code], "status": _STATUSES[status]}
+        row |= key_rows.command_columns(request, status, fields)
+        return [self._placed(row | sender), *rows]
+
+    def timer(self, request: r.Request, answer: _Fields, effects: Sequence[_Fields]) -> list[Row]:
+        """Return the rows of one of `_TIMERS`."""
+        rows = self._caused(request, effects)
+        return [self._command(request, answer)] if self._everything and not rows else rows
+
+    def other(self, request: r.Request, answer: _Fields, effects: Sequence[_Fields]) -> list[Row]:
+        """Return the rows of a command that needs only its line in the table of operations."""
+        row = self._command(request, answer)
+        row |= {"principal": self._principal, "address": self._address}
+        return [row, *self._caused(request, effects)]
+
+    def refusals(self, request: r.Refusals, *_: _Fields) -> list[Row]:
+        """Return a row for each count."""
+        return list(map(self._placed, _refusals(request)))
+
+    def member_change(self, request: r.MemberChange, *_: _Fields) -> list[Row]:
+        """Return the row of the request that this command reports."""
+        return [self._placed(_member_change(request))]
+
+    def renewal_counts(self, request: r.RenewalCounts, *_: _Fields) -> list[Row]:
+        """Keep the counts for the rows of later commands."""
+        self._renewals.update(request.counts)
+        return []
+
+    def _command(self, request: r.Request, answer: _Fields) -> Row:
+        """Return what a command asked for, by the table of operations, and how it was answered."""
+        kind, status = type(request), answer[1]
+        operation, columns = _SHOWN[kind]
+        row = {
+            "index": self._index,
+            "position": 0,
+            "time": self._time,
+            "operation": operation,
+            "status": _STATUSES[status],
+        }
+        if kind is r.OpenSession and status == _OK:
+            row["session"] = answer[3]
+        for name in columns:
+            row[name] = getattr(request, name)
+        if kind in _DERIVED:
+            _add_derived(row, request)
+        if status != _OK:
+            row |= _refused(status, answer[3:])
+        return row
+
+    def _caused(self, request: r.Request, effects: Sequence[_Fields]) -> list[Row]:
+        return [self._placed(_effect(request, *one)) for one in effects if one[0] != Effect.CLAIMS]
+
+    def _placed(self, row: Row) -> Row:
+        return {"index": self._index, "position": 0, "time": self._time, **row}
+
+
+def _method_for(kind: type[r.Request]) -> Callable[..., list[Row]]:
+    methods: dict[Any, Callable[..., list[Row]]] = {
+        _TIMERS: _Batch.timer,
+        _ACQUIRES: _Batch.acquire,
+        r.LeaseRequest: _Batch.lease_request,
+        r.KeyRequest: _Batch.key_request,
+        r.Refusals: _Batch.refusals,
+        r.MemberChange: _Batch.member_change,
+        r.RenewalCounts: _Batch.renewal_counts,
+        r.Request: _Batch.other,
+    }
+    return next(method for kinds, method in methods.items() if issubclass(kind, kinds))
+
+
+_ROWS = {kind: _method_for(kind) for kind in _SHOWN}
+
+
+def _for_each_name(row: Row, claims: Sequence[_Fields]) -> list[Row]:
+    """Return a command's row once for each claim, given as (resource, weight, limit)."""
     if not claims:
         return [row]
     if len(claims) > 1:
@@ -184,37 +343,9 @@ def _add_renewals(rows: list[Row], token: int, renewals: dict[int, int]) -> None
         del renewals[token]
 
 
-def _command(request: r.Request, answer: Sequence[Any], index: int, current: set[int]) -> Row:
-    """Return the row of a command. `current` has the tokens whose rev this entry has set so far."""
-    if isinstance(request, r.LoggedRenew):
-        status, *fields = answer
-    else:
-        _, status, _, *fields = answer
-    row: Row = {"operation": _NAMES[request.code], "status": _STATUSES[status]}
-    if isinstance(request, r.KeyRequest):
-        return row | key_rows.command_columns(request, status, fields)
-    if isinstance(request, r.OpenSession):
-        row["session"] = fields[0] if status == Status.OK else None
-    row |= _asked(request)
-    if status in _WITH_PROBLEM:
-        row["problem"] = ": ".join(map(str, fields))
-    elif status == Status.NOT_HELD:
-        row["held_by_token"] = fields[1 if isinstance(request, _ACQUIRES) else 0] or None
-    elif isinstance(request, _ACQUIRES):
-        row |= _acquired(status, fields, index, current)
-    elif status == Status.OK and isinstance(request, r.LoggedRenew | r.ChangeTtl):
-        current.add(request.token)
-    return row
-
-
-def _asked(request: r.Request) -> Row:
-    """Return the columns that the table of operations lists, and those derived from other fields."""
-    row = {name: getattr(request, name) for name in _COLUMNS[type(request)]}
+def _add_derived(row: Row, request: r.Request) -> None:
+    """Add the columns of one of `_DERIVED` that are not simply its fields."""
     match request:
-        case r.Acquire() | r.AcquireClaims():
-            row["ttl_ms"] = request.ttl_ms or None
-            if not request.metadata:
-                del row["metadata"]
         case r.ChangeMetadata():
             row["metadata"] = request.metadata or {}
         case r.ForceRelease():
@@ -222,31 +353,38 @@ def _asked(request: r.Request) -> Row:
         case r.Recover(refuse_until_us=0):
             row["reason"] = "old leases need not be over (--accept-overlap)"
         case r.ChangeSetting():
-            return {"settings": {request.setting: request.value}, **row}
+            row |= {"settings": {request.setting: request.value}, "reason": row.pop("reason")}
         case r.ShortenRecoveryWait():
-            return {"wait_ms": request.remaining_ms, **row}
-    return row
+            row |= {"wait_ms": request.remaining_ms, "reason": row.pop("reason")}
 
 
-def _acquired(status: int, fields: list[Any], index: int, current: set[int]) -> Row:
+def _refused(status: int, fields: _Fields) -> Row:
+    """Return the columns of an answer other than OK."""
+    if status in _WITH_PROBLEM:
+        return {"problem": ": ".join(map(str, fields))}
+    return _held_by_token(fields[0]) if status == Status.NOT_HELD else {}
+
+
+def _not_granted(status: int, fields: _Fields) -> Row:
+    """Return the columns of an acquire's answer other than OK, whose first field is a count."""
     match status:
-        case Status.OK:
-            _, token, rev = fields
-            # A retry gets the outcome of the first attempt, not a second grant (R2).
-            is_retry = rev != index or token in current
-            current.add(token)
-            return {"token": token, "repeated": True} if is_retry else {"token": token}
-        case Status.OFFERED | Status.ENDING:
-            _, token, *_ = fields
-            return {"token": token}
         case Status.HELD:
             _, owner, token, _, *resource = fields
             in_the_way = {"resource": resource[0]} if resource else {}
-            return {"held_by": owner, "held_by_token": token or None, **in_the_way}
+            return {"held_by": owner, **_held_by_token(token), **in_the_way}
         case Status.QUEUED:
             _, place = fields
             return {"place": place}
-    return {}
+        case Status.OFFERED | Status.ENDING:
+            _, token, *_ = fields
+            return {"token": token}
+        case Status.NOT_HELD:
+            return _held_by_token(fields[1])
+    return _refused(status, fields)
+
+
+def _held_by_token(token: int) -> Row:
+    return {"held_by_token": token} if token else {}
 
 
 def _refusals(request: r.Refusals) -> Iterator[Row]:

@@ -1,13 +1,11 @@
 """The Arrow schema of audit rows, and conversion between rows and its columns."""
 
 import json
-from collections.abc import Iterator
-from datetime import datetime
-from typing import Any
+from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 
-from raftlock.audit.query.rows import Row
+from raftlock.audit.query.rows import Row, iso
 
 BATCH_ROWS = 8_192
 """The most rows held as Python objects at once."""
@@ -33,36 +31,39 @@ SCHEMA = pa.schema(
 )
 """`position` is the row's place in its entry. `detail` is JSON of the fields without a column."""
 _NAMES = frozenset(SCHEMA.names)
+_TIME = SCHEMA.get_field_index("time")
+_ROW = pa.struct(SCHEMA.set(_TIME, SCHEMA.field(_TIME).with_type(pa.string())))
+
+
+def batch_of(rows: Sequence[Row]) -> pa.RecordBatch:
+    """Return rows in the columns of the schema."""
+    whole = [row if _NAMES.issuperset(row) else _with_detail(row) for row in rows]
+    columns = pa.array(whole, _ROW).flatten()
+    columns[_TIME] = columns[_TIME].cast(SCHEMA.field(_TIME).type)
+    return pa.RecordBatch.from_arrays(columns, schema=SCHEMA)
+
+
+def _with_detail(row: Row) -> Row:
+    rest = {name: value for name, value in row.items() if name not in _NAMES}
+    return row | {"detail": json.dumps(rest, ensure_ascii=False, sort_keys=True)}
 
 
 def rows_from_table(table: pa.Table) -> Iterator[Row]:
-    """Yield rows as `rows_of` makes them, but with `position` and without null fields."""
+    """Yield rows as `rows_of` makes them, with their fields in the order of the schema."""
     # A full segment has half a million rows, so convert them in batches.
-    batches = table.to_batches(max_chunksize=BATCH_ROWS)
-    for values in (values for batch in batches for values in batch.to_pylist()):
-        row = {name: value for name, value in values.items() if value is not None}
-        row["time"] = f"{row['time']:%Y-%m-%dT%H:%M:%S.%f}Z"
-        if "metadata" in row:
-            row["metadata"] = dict(row["metadata"])
-        row |= json.loads(row.pop("detail", "{}"))
-        yield row
+    for batch in table.to_batches(max_chunksize=BATCH_ROWS):
+        names = [name for name in batch.column_names if batch[name].null_count < len(batch)]
+        columns = [_times(batch[n]) if n == "time" else batch[n].to_pylist() for n in names]
+        for values in zip(*columns, strict=True):
+            row = {n: value for n, value in zip(names, values, strict=False) if value is not None}
+            if "metadata" in row:
+                row["metadata"] = dict(row["metadata"])
+            if "detail" in row:
+                row |= json.loads(row.pop("detail"))
+            yield row
 
 
-def columns_of(row: Row) -> Row:
-    """Return a row of a query in the columns of the schema."""
-    time = datetime.fromisoformat(row["time"])
-    return to_columns(row, row["position"], time)
-
-
-def to_columns(row: Row, position: int, time: datetime) -> Row:
-    """Return a row in the columns of the schema."""
-    found: dict[str, Any] = {**row, "position": position, "time": time}
-    if "metadata" in found:
-        found["metadata"] = list(found["metadata"].items())
-    # Most rows have no extra fields.
-    if not _NAMES.issuperset(found):
-        others = [name for name in found if name not in _NAMES]
-        rest = {name: value for name in others if (value := found.pop(name)) is not None}
-        if rest:
-            found["detail"] = json.dumps(rest, ensure_ascii=False, sort_keys=True)
-    return found
+def _times(column: pa.Array) -> list[str]:
+    walls_us = column.cast(SCHEMA.field(_TIME).type).cast(pa.int64()).to_pylist()
+    texts = {wall_us: iso(wall_us) for wall_us in set(walls_us)}
+    return [texts[wall_us] for wall_us in walls_us]

@@ -2,8 +2,8 @@
 
 import hashlib
 import struct
-from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import lz4.block
 from crc32c import crc32c
@@ -33,7 +33,6 @@ _RECORD = struct.Struct(">QQBQQII")
 RECORD_HEADER_SIZE = _RECORD.size
 _PENDING = struct.Struct(">8sQQII")
 _KINDS = {int(kind): kind for kind in EntryKind}
-_ARRAY_MAX = 1 << 24
 _NAME = "audit-{first:020d}-{last:020d}.{suffix}"
 
 
@@ -223,14 +222,6 @@ def decode_records(raw: bytes, *, file: str, offset: int) -> Iterator[Record]:
         yield Record(
             Entry(Index(index), Term(term), _KINDS[kind], stamp_us, wall_us, data), results
         )
-
-
-def decode_groups(data: bytes) -> Sequence[Any]:
-    """Return the request groups of a batch. Raise BadFrame if it is malformed."""
-    groups = unpack(data, array_count_max=_ARRAY_MAX)
-    if type(groups) is not tuple:
-        raise BadFrame("a batch is not an array of groups")
-    return groups
 
 
 def encode_gap(gap: Gap) -> bytes:

@@ -4,15 +4,15 @@ Nearly all groups hold only immediate grants and releases. Their answers follow 
 so they are stored in a compact form: two numbers instead of twenty bytes for each operation.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks import Applied
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.keys import KeysResult, TxnResult
-from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
+from raftlock_wire.requests import Acquire
 from raftlock_wire.status import Status
 
 type Compact = tuple[int, int]
@@ -30,7 +30,6 @@ class Results(NamedTuple):
 
 _ARRAY_MAX = 1 << 24
 _PARTS = ((tuple, tuple), (tuple, tuple, tuple))
-_ACQUIRE = int(Op.ACQUIRE)
 _OK = int(Status.OK)
 
 
@@ -54,21 +53,15 @@ def _without_keys(answer: Any) -> Any:
 
 
 def decode_results(results: bytes, groups: Sequence[Any], index: int) -> Results:
-    """Return the results of the entry with these groups and index. Raise BadFrame."""
+    """Return the results of the entry with these decoded groups and index. Raise BadFrame."""
     answers, effects, owners = _parts(results)
     if len(answers) != len(groups):
         raise BadFrame(f"{len(answers)} groups of answers for {len(groups)} groups of requests")
     expanded = [
-        list(_expand(given, group, index)) if _is_compact(given) else given
+        _expand(given, group, index) if _is_compact(given) else given
         for given, group in zip(answers, groups, strict=True)
     ]
     return Results(expanded, effects, owners)
-
-
-def all_compact(results: bytes) -> tuple[Sequence[Compact], Sequence[str]] | None:
-    """Return answers and owners if every group is compact and had no effects. Raise BadFrame."""
-    answers, effects, owners = _parts(results)
-    return (answers, owners) if not effects and all(map(_is_compact, answers)) else None
 
 
 def _parts(results: bytes) -> tuple[Any, ...]:
@@ -79,15 +72,14 @@ def _parts(results: bytes) -> tuple[Any, ...]:
 
 
 def _is_compact(given: Any) -> bool:
-    return type(given) is tuple and tuple(map(type, given)) == (int, int)
+    return type(given) is tuple and len(given) == 2 and type(given[0]) is int
 
 
-def _expand(compact: Compact, group: Sequence[Any], index: int) -> Iterator[tuple[Any, ...]]:
+def _expand(compact: Compact, group: Sequence[Any], index: int) -> list[tuple[Any, ...]]:
     token, count = compact
-    _, _, *requests = group
-    for code, request_id, *_ in requests:
-        if code == _ACQUIRE:
-            token += 1
-            yield (request_id, _OK, True, count, token, index)
-        else:
-            yield (request_id, _OK, True)
+    return [
+        (request.id, _OK, True, count, token := token + 1, index)
+        if type(request) is Acquire
+        else (request.id, _OK, True)
+        for request in group[2:]
+    ]

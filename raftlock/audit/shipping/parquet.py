@@ -4,14 +4,14 @@ The conversion is deterministic: the same writer version produces the same bytes
 """
 
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
+from itertools import batched, chain
 from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raftlock.audit.query.rows import Row, rows_of
-from raftlock.audit.query.schema import BATCH_ROWS, SCHEMA, to_columns
+from raftlock.audit.query.rows import rows_of
+from raftlock.audit.query.schema import BATCH_ROWS, SCHEMA, batch_of
 from raftlock.audit.segments.format import (
     HEADER_SIZE,
     AuditDamaged,
@@ -22,7 +22,6 @@ from raftlock.audit.segments.format import (
     decode_records,
 )
 from raftlock.audit.segments.verify import check_content
-from raftlock.audit.shipping.parquet_fast import FastRows
 
 SCHEMA_VERSION = 5
 """Part of the writer's label. The rows of an existing segment must never change: objects that earlier builds shipped
@@ -34,7 +33,6 @@ ROW_GROUP_ROWS = 32_768
 """The unit of column statistics, and so the least that a query for one lock reads."""
 ZSTD_LEVEL = 6
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SORT = [("resource", "ascending"), ("index", "ascending"), ("position", "ascending")]
 
 
@@ -56,7 +54,8 @@ def encode_segment(data: bytes, *, file: str) -> tuple[Header, bytes]:
     """Return a finished segment's header and its Parquet. Raise AuditDamaged if it is corrupt."""
     header = decode_header(data[:HEADER_SIZE], file=file)
     check_content(data, header, file)
-    table = pa.Table.from_batches(_batches(data, header, file), SCHEMA)
+    rows = chain.from_iterable(map(rows_of, _records(data, header, file)))
+    table = pa.Table.from_batches(map(batch_of, batched(rows, BATCH_ROWS, strict=False)), SCHEMA)
     return header, encode_table(table, _origin(header))
 
 
@@ -123,22 +122,6 @@ def _origin(header: Header) -> Origin:
         header.previous.hex(),
         WRITER,
     )
-
-
-def _batches(data: bytes, header: Header, file: str) -> Iterator[pa.RecordBatch]:
-    fast = FastRows(SCHEMA)
-    rows: list[Row] = []
-    for record in _records(data, header, file):
-        if not fast.add(record):
-            time = _EPOCH + timedelta(microseconds=record.entry.wall_us)
-            rows += [to_columns(row, at, time) for at, row in enumerate(rows_of(record))]
-        if len(fast) >= BATCH_ROWS:
-            yield from fast.take()
-        if len(rows) >= BATCH_ROWS:
-            yield pa.RecordBatch.from_pylist(rows, SCHEMA)
-            rows = []
-    yield from fast.take()
-    yield pa.RecordBatch.from_pylist(rows, SCHEMA)
 
 
 def _records(data: bytes, header: Header, file: str) -> Iterator[Record]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import asdict
+from itertools import batched
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,8 @@ from raftlock.cli.audit.sources.options import beginning_text, open_sources, rea
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Integer, Text, UserPath, json_option
 from raftlock.cli.times import describe_span, shown, span, times_options
+
+BATCH_ROWS = 256
 
 
 @click.command()
@@ -66,8 +69,8 @@ def report(
     question = RowFilter(prefix=prefix, since=began, until=ended)
     sources, cost, tally = open_sources(flags), Cost(), Tally()
     with reading("summarizing", cost) as update_progress:
-        for row in sources.rows(question, cost):
-            tally.add((row,))
+        for rows in batched(sources.rows(question, cost), BATCH_ROWS, strict=False):
+            tally.add(rows)
             update_progress()
         beginning = sources.beginning(question, cost)
     tally.finish()
@@ -111,8 +114,8 @@ def to_json(tally: Tally, top: int) -> dict[str, Any]:
             {"resource": name, **asdict(use)}
             for name, use in tally.uses.top(top, by=lambda use: use.waited_ms)
         ],
-        "longest_holds": [asdict(one) for one in sorted(tally.holds, reverse=True)[:top]],
-        "longest_waits": [asdict(one) for one in sorted(tally.waits, reverse=True)[:top]],
+        "longest_holds": [one._asdict() for one in sorted(tally.holds, reverse=True)[:top]],
+        "longest_waits": [one._asdict() for one in sorted(tally.waits, reverse=True)[:top]],
         "expired_by_owner": [
             {"owner": owner, "count": count[0]} for owner, count in tally.expired_owners.top(top)
         ],

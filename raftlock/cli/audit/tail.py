@@ -206,6 +206,8 @@ def rows_from(
     for record in follower.poll():
         for row in rows_of(record, everything=everything):
             if question.fits(row):
+                # With `everything`, positions would not be those that identify a record elsewhere.
+                del row["position"]
                 yield row
 
 

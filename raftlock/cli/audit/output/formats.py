@@ -1,7 +1,5 @@
 """Streaming writers of rows as a table, JSON, JSON lines, CSV or Parquet."""
 
-import csv
-import io
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -12,20 +10,16 @@ import click
 
 from raftlock.audit.query.rows import Row
 from raftlock.audit.stores.whole_file import whole_file
-from raftlock.cli.audit.output.escaping import csv_cell, json_text
+from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text
 from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock_wire.status import Status
 
 FORMATS = ("table", "json", "jsonl", "csv", "parquet")
-COLUMNS = (
-    "index", "position", "time", "operation", "status", "resource", "owner", "principal", "address", "token",
-    "session", "slot", "n", "ttl_ms", "wait_ms", "reason", "when", "held_by", "held_by_token", "problem", "place",
-    "repeated", "metadata", "detail",
-)  # fmt: skip
 AT_ONCE = 100
 """The first rows are flushed one by one, even if stdout is not a terminal."""
-_KNOWN = frozenset(COLUMNS)
+PROGRESS_EVERY = 64
+"""Later rows update the progress line in steps of this many."""
 
 
 class Output(Protocol):
@@ -120,45 +114,73 @@ def _note(name: str, value: Any) -> str:
 
 
 class Csv:
-    """CSV with a header line (RFC 4180)."""
+    """CSV with a header line (RFC 4180). Fields without a column go into `detail` as JSON."""
+
+    USUAL = (
+        "index", "position", "time", "operation", "status", "resource", "owner", "principal", "address", "token",
+        "session", "slot", "n", "ttl_ms", "wait_ms",
+    )  # fmt: skip
+    RARE = (
+        "reason", "when", "held_by", "held_by_token", "problem", "place", "repeated", "metadata", "detail",
+    )  # fmt: skip
 
     def __init__(self, file: BinaryIO) -> None:
-        self._text = io.TextIOWrapper(file, encoding="utf-8", newline="", write_through=True)
-        self._csv = csv.DictWriter(self._text, COLUMNS)
-        self._csv.writeheader()
+        self._file = file
+        self._text = CsvFields().__getitem__
+        self._usual = frozenset(self.USUAL)
+        self._no_rare = self._rare({})
+        file.write(",".join((*self.USUAL, *self.RARE)).encode() + b"\r\n")
 
     def write(self, row: Row) -> None:
-        self._csv.writerow(flat(row))
+        # The csv module would take longer than reading and decoding the row did.
+        get, text = row.get, self._text
+        rare = self._no_rare if self._usual.issuperset(row) else self._rare(row)
+        line = (
+            f"{row['index']},{row['position']},{text(row['time'])},{text(row['operation'])},"
+            f"{text(row['status'])},{text(get('resource', ''))},{text(get('owner', ''))},"
+            f"{text(get('principal', ''))},{text(get('address', ''))},{get('token', '')},"
+            f"{get('session', '')},{get('slot', '')},{get('n', '')},{get('ttl_ms', '')},"
+            f"{get('wait_ms', '')},{rare}\r\n"
+        )
+        self._file.write(line.encode())
+
+    def _rare(self, row: Row) -> str:
+        cells, rest = dict.fromkeys(self.RARE, ""), {}
+        for name in row.keys() - self._usual:
+            if name in cells:
+                cells[name] = csv_field(row[name])
+            else:
+                rest[name] = row[name]
+        if rest:
+            cells["detail"] = csv_field(json_text(rest, sort_keys=True))
+        return ",".join(cells.values())
 
     def end(self) -> None:
-        self._text.detach()
+        """Write nothing: this format has no trailer."""
 
 
 class Parquet:
     """Parquet with the schema of shipped objects, in log order."""
-
-    BATCH_ROWS = 8_192
 
     def __init__(self, file: BinaryIO) -> None:
         need_extra()
         import pyarrow as pa
         import pyarrow.parquet as pq
 
-        from raftlock.audit.query.schema import SCHEMA, columns_of
+        from raftlock.audit.query.schema import BATCH_ROWS, SCHEMA, batch_of
 
-        self._make: Callable[[list[Row]], Any] = lambda rows: pa.Table.from_pylist(rows, SCHEMA)
-        self._columns: Callable[[Row], Row] = columns_of
+        self._batch_of, self._batch_rows = batch_of, BATCH_ROWS
         # The caller closes the underlying file.
         self._writer = pq.ParquetWriter(pa.PythonFile(file, mode="w"), SCHEMA, compression="zstd")
         self._rows: list[Row] = []
 
     def write(self, row: Row) -> None:
-        self._rows.append(self._columns(row))
-        if len(self._rows) == self.BATCH_ROWS:
+        self._rows.append(row)
+        if len(self._rows) == self._batch_rows:
             self._flush()
 
     def _flush(self) -> None:
-        self._writer.write_table(self._make(self._rows))
+        self._writer.write_batch(self._batch_of(self._rows))
         self._rows = []
 
     def end(self) -> None:
@@ -218,22 +240,14 @@ def said(row: Row) -> Row:
     return {name: value for name, value in row.items() if value is not None and value != ""}
 
 
-def flat(row: Row) -> Row:
-    """Return a row's CSV cells. Fields without a column go into `detail` as JSON."""
-    found = {name: value for name, value in row.items() if name in _KNOWN}
-    rest = {name: value for name, value in row.items() if name not in _KNOWN and value is not None}
-    if rest:
-        found["detail"] = json_text(rest, sort_keys=True)
-    return {name: csv_cell(value) for name, value in found.items()}
-
-
 def write_all(
     rows: Iterable[Row], output: Output, *, limit: int | None, update_progress: Callable[[], None]
 ) -> None:
     """Write the rows, at most `limit` of them."""
     for count, row in enumerate(rows, 1):
         output.write(row)
-        update_progress()
+        if count <= AT_ONCE or not count % PROGRESS_EVERY:
+            update_progress()
         if count <= AT_ONCE:
             sys.stdout.buffer.flush()
         if count == limit:

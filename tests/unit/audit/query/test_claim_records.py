@@ -115,7 +115,7 @@ def test_the_report_counts_each_holder_and_each_name(story):
     tally.add(story.rows)
     tally.finish()
 
-    assert (tally.still_held, tally.hold_times.total(), len(tally.holds)) == (1, 1, 2)
+    assert (tally.still_held, sum(tally.hold_times.values()), len(tally.holds)) == (1, 1, 2)
     assert sorted(wait.resource for wait in tally.waits) == ["gpus", "r"]
 
 

@@ -26,6 +26,7 @@ def did(log: Log, op: Op, *fields: Any, everything: bool = False) -> list[dict[s
     results = encode_results(log.last)
     rows = list(rows_of(Record(entry, results), everything=everything))
     assert {row["operation"] for row in rows} <= {*OPERATIONS, *(TIMERS if everything else ())}
+    assert [row.pop("position") for row in rows] == list(range(len(rows)))
     assert all(row.pop("index") == log.index for row in rows)
     assert all(row.pop("time") == "2023-11-14T22:13:20.000001Z" for row in rows)
     return rows

@@ -25,7 +25,7 @@ def test_what_is_read_is_what_was_answered(seed: int) -> None:
 
         results = encode_results(applied)
 
-        told = decode_results(results, unpack(pack_own(groups)), index)
+        told = decode_results(results, groups, index)
         assert (list(map(list, told.answers)), list(told.effects), list(told.owners)) == (
             [list(unpack(pack_own(answers))) for answers in applied.answers],
             applied.effects,

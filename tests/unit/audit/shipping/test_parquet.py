@@ -11,13 +11,11 @@ from raftlock.audit.query.rows import Row, rows_of
 from raftlock.audit.query.schema import rows_from_table
 from raftlock.audit.segments.format import (
     HEADER_SIZE,
-    Record,
     decode_block,
     decode_header,
     decode_records,
 )
 from raftlock.audit.shipping.parquet import Origin, encode_segment, origin_of, read_schema
-from raftlock.audit.shipping.parquet_fast import FastRows
 from raftlock.locks import Applied
 from raftlock_wire.answers import Answer
 from raftlock_wire.codec import pack
@@ -35,7 +33,7 @@ def told(data: bytes, name: str) -> list[Row]:
     for _ in range(decode_header(data, file=name).blocks):
         raw, after = decode_block(data, offset, file=name)
         for record in decode_records(raw, file=name, offset=offset):
-            rows += [{k: v for k, v in row.items() if v is not None} for row in rows_of(record)]
+            rows += rows_of(record)
         offset = after
     return rows
 
@@ -43,10 +41,7 @@ def told(data: bytes, name: str) -> list[Row]:
 def read(data: bytes) -> list[Row]:
     """Return the rows of a Parquet file in the order of the log."""
     table = pq.read_table(pa.BufferReader(data))
-    rows = list(rows_from_table(table.sort_by([("index", "ascending"), ("position", "ascending")])))
-    for row in rows:
-        del row["position"]
-    return rows
+    return list(rows_from_table(table.sort_by([("index", "ascending"), ("position", "ascending")])))
 
 
 @settings(max_examples=examples(15))
@@ -57,27 +52,6 @@ def test_every_record_comes_back(seed: int, length: int) -> None:
         _, parquet = encode_segment(data, file=name)
 
         assert read(parquet) == told(data, name)
-
-
-def test_entries_of_grants_and_releases_give_the_same_by_columns(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Nearly all entries are such, and go a shorter way: byte for byte to the same file as row by row."""
-    files = {(seed, name): data for seed in range(8) for name, data in files_of_days(seed, 120).items()}  # fmt: skip
-    took: list[bool] = []
-    add = FastRows.add
-
-    def noted(rows: FastRows, record: Record) -> bool:
-        took.append(add(rows, record))
-        return took[-1]
-
-    monkeypatch.setattr(FastRows, "add", noted)
-    by_columns = [encode_segment(data, file=name) for (_, name), data in files.items()]
-    monkeypatch.setattr(FastRows, "add", lambda *_: False)
-    by_rows = [encode_segment(data, file=name) for (_, name), data in files.items()]
-
-    assert by_columns == by_rows
-    assert {True, False} == set(took)
 
 
 def test_a_field_without_a_column_comes_back() -> None:

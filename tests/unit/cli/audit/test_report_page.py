@@ -25,8 +25,10 @@ def tally_of(*rows: dict[str, Any]) -> Tally:
     """Return a tally of rows, one a second."""
     tally = Tally()
     tally.add(
-        {"status": "OK", "time": f"2026-11-25T10:00:{second:02}.000000Z", **row}
-        for second, row in enumerate(rows)
+        [
+            {"status": "OK", "time": f"2026-11-25T10:00:{second:02}.000000Z", **row}
+            for second, row in enumerate(rows)
+        ]
     )
     tally.finish()
     return tally
