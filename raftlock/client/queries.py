@@ -172,10 +172,8 @@ class Queries(ABC):
                     raise
                 by = _BEFORE_CLAIMS[by]
                 continue
-            yield [
-                values.lock_info(info, exclusive=by in _BEFORE_CLAIMS.values())
-                for info in answer[4]
-            ]
+            decode, exclusive = values.lock_info, by in _BEFORE_CLAIMS.values()
+            yield [decode(info, exclusive=exclusive) for info in answer[4]]
             cursor = answer[5]
             if not cursor:
                 return

@@ -5,6 +5,7 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from raftlock.client.errors import Forcing
+from raftlock.client.frozen import builder
 from raftlock.client.terms import Claim, claim_of
 from raftlock_wire.messages import GrantState
 
@@ -110,48 +111,29 @@ def lock_details(description: Description) -> LockDetails | None:
     )
 
 
+_build_info = builder(LockInfo)
+_STATES = {state.value: state for state in GrantState}
+"""A lookup is much faster than calling the enum."""
+_CLAIM_INFO_COUNT = 19
+
+
 def lock_info(info: tuple[Any, ...], *, exclusive: bool = False) -> LockInfo:
     """Decode the protocol's info tuple. `exclusive`: it is from a cluster without other kinds."""
+    has_claim = len(info) >= _CLAIM_INFO_COUNT
+    if not has_claim:
+        info = (*info[:15], 1, 1, 1, info[1] == GrantState.OFFERED)
     (
-        resource,
-        state,
-        token,
-        rev,
-        owner,
-        session,
-        _,
-        _,
-        ttl_ms,
-        since_us,
-        principal,
-        address,
-        metadata,
-        waiters,
-        expires,
-        *more,
-    ) = info
-    claim, names, offer = Claim(resource) if exclusive else None, 1, state == GrantState.OFFERED
-    if more:
-        weight, limit, names, offer, *_ = more
-        claim = claim_of(resource, weight, limit)
-    return LockInfo(
-        resource=resource,
-        state=GrantState(state),
-        token=token,
-        rev=rev,
-        owner=owner,
-        session=session,
-        ttl=ttl_ms / 1_000 if ttl_ms else None,
-        since=since_us / 1e6,
-        principal=principal,
-        address=address,
-        metadata=metadata or {},
-        waiters=waiters,
-        expires_in=None if expires is None else expires / 1_000,
-        claim=claim,
-        names=names,
-        offer=offer,
-    )
+        resource, state, token, rev, owner, session, _, _, ttl_ms, since_us, principal, address,
+        metadata, waiters, expires_ms, weight, limit, names, offer,
+    ) = info[:_CLAIM_INFO_COUNT]  # fmt: skip
+    ttl = ttl_ms / 1_000 if ttl_ms else None
+    expires_in = None if expires_ms is None else expires_ms / 1_000
+    claim = claim_of(resource, weight, limit) if has_claim or exclusive else None
+    return _build_info(
+        resource, _STATES[state] if state in _STATES else GrantState(state), token, rev, owner,
+        session, ttl, since_us / 1e6, principal, address, metadata or {}, waiters, expires_in,
+        claim, names, offer,
+    )  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,8 +6,6 @@ A page takes a bounded time, so it may be short or empty. Its cursor says where 
 from collections.abc import Callable, Iterator
 from itertools import chain
 
-from msgspec.structs import asdict
-
 from raftlock.locks.model import Grant, Waiter, claim_on
 from raftlock.locks.state import State
 from raftlock.locks.store.claimed import PAGE_TOKENS
@@ -37,7 +35,7 @@ type Rows = Iterator[tuple[str, Found | None]]
 def get(state: State, resource: str) -> LockInfo | None:
     """Return the oldest holder of a resource."""
     grant = state.lookup(resource)
-    return None if grant is None else _info(state, grant, resource)
+    return None if grant is None else _lock_info(state, grant, resource)
 
 
 def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
@@ -87,12 +85,14 @@ def _cut(state: State, rows: Rows, limit: int) -> tuple[list[Found], str]:
     return page, ""
 
 
-def _info(state: State, of: Grant | Waiter, resource: str) -> LockInfo:
+def _info[Info: LockInfo](
+    state: State, of: Grant | Waiter, resource: str, record: type[Info]
+) -> Info:
     if isinstance(of, Grant):
         shown, token, rev, since_us = of.state, of.token, of.rev, of.granted_wall_us
     else:
         shown, token, rev, since_us = GrantState.WAITING, 0, 0, of.wall_us
-    return LockInfo(
+    return record(
         resource=resource,
         state=int(shown),
         token=token,
@@ -110,16 +110,18 @@ def _info(state: State, of: Grant | Waiter, resource: str) -> LockInfo:
     )
 
 
+def _lock_info(state: State, of: Grant | Waiter, resource: str) -> LockInfo:
+    return _info(state, of, resource, LockInfo)
+
+
 def _claim_info(state: State, of: Grant | Waiter, resource: str) -> ClaimInfo:
-    claim = claim_on(resource, of)
+    info = _info(state, of, resource, ClaimInfo)
+    claims = of.claims
+    claim = claims[0] if len(claims) == 1 else claim_on(resource, of)
     assert claim is not None
-    return ClaimInfo(
-        **asdict(_info(state, of, resource)),
-        weight=claim.weight,
-        limit=claim.limit,
-        names=len(of.claims),
-        offer=isinstance(of, Grant) and of.offer,
-    )
+    info.weight, info.limit, info.names = claim.weight, claim.limit, len(claims)
+    info.offer = isinstance(of, Grant) and of.offer
+    return info
 
 
 def _numbers(cursor: str, count: int) -> tuple[int, ...]:
@@ -230,8 +232,8 @@ def _waiting_by_owner(state: State, owner: str, cursor: str) -> Rows:
 
 
 _LISTS: dict[int, tuple[Callable[[State, str, str], Rows], Callable[..., LockInfo]]] = {
-    ListBy.PREFIX: (_oldest_holders, _info),
-    ListBy.OWNER: (_held_by_owner, _info),
+    ListBy.PREFIX: (_oldest_holders, _lock_info),
+    ListBy.OWNER: (_held_by_owner, _lock_info),
     ListBy.HOLDERS_BY_PREFIX: (_all_holders, _claim_info),
     ListBy.HOLDERS_BY_OWNER: (_held_by_owner, _claim_info),
     ListBy.WAITERS_BY_OWNER: (_waiting_by_owner, _claim_info),
@@ -256,7 +258,7 @@ def _session_page(
             resource = session.locks.get(token) or session.detached.get(token)
             grant = state.lookup(resource, token) if resource else None
             if grant is not None and grant.token == token:
-                found.append(_info(state, grant, grant.resource))
+                found.append(_lock_info(state, grant, grant.resource))
             if len(found) >= limit:
                 return found, f"t{token}"
         if len(tokens) == PAGE_STEPS_MAX:
@@ -264,7 +266,7 @@ def _session_page(
         after = -1
     for slot in sorted(session.waiting):
         if slot > after:
-            found.append(_info(state, session.waiter(slot), session.waiting[slot]))
+            found.append(_lock_info(state, session.waiter(slot), session.waiting[slot]))
             if len(found) >= limit:
                 return found, f"s{slot}"
     return found, ""

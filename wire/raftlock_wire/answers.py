@@ -318,11 +318,11 @@ class LockInfo(Record, kw_only=True):
 class ClaimInfo(LockInfo, kw_only=True):
     """A grant or a waiter with its claim on this resource, as DESCRIBE and the newer lists show it."""
 
-    weight: int
-    limit: int
-    names: int
+    weight: int = 1
+    limit: int = 1
+    names: int = 1
     """How many resources it has claimed. The others are not named: the reader may lack the right."""
-    offer: bool
+    offer: bool = False
     """It has not been taken up. That can also be so of a grant that is ENDING."""
 
 

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 import click
 
 from raftlock.cli.commands.list_locks import Filter
-from raftlock.cli.commands.lock_views import to_json
+from raftlock.cli.commands.lock_json import to_json
 from raftlock.cli.commands.locks import report_held
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option

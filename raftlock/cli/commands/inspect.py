@@ -2,7 +2,8 @@
 
 import click
 
-from raftlock.cli.commands.lock_views import details_json, details_text, to_json
+from raftlock.cli.commands.lock_json import details_json, to_json
+from raftlock.cli.commands.lock_views import details_text
 from raftlock.cli.commands.locks import token_option
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option

@@ -1,21 +1,25 @@
 """`raftlock list`: the locks that match some filters, once or whenever they change."""
 
 import asyncio
+import gc
 import json
 import sys
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partial
+from itertools import batched
 from typing import Any
 
 import click
 
 from raftlock.cli.commands.inspect import stale_option
-from raftlock.cli.commands.lock_views import table, to_json, utc
+from raftlock.cli.commands.lock_json import json_line, to_json, utc
+from raftlock.cli.commands.lock_views import Table, table
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import check_stdout
-from raftlock.cli.output import warn
+from raftlock.cli.output import counted, warn
 from raftlock.cli.params import Integer, json_option
 from raftlock.client import (
     AsyncClient,
@@ -30,6 +34,10 @@ from raftlock_wire.watching import Kind
 
 REFRESH_S = 1.0
 """The least interval between two reads of --watch."""
+LINES_PER_WRITE = 200
+"""A whole page of JSON is slower to write: each copy of it would get fresh pages of memory."""
+GC_THRESHOLD = 50_000
+"""More objects than a few pages have, so that pages are freed without ever being traversed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +68,7 @@ class Filter:
         elif self.owner is not None:
             by = {"owner": self.owner, "waiting": self.waiting}
         async for page in client.list_pages(**by, stale=self.stale):
-            yield [info for info in page if self._matches(info)]
+            yield page if "prefix" in by else [info for info in page if self._matches(info)]
 
     async def read(self, client: AsyncClient, timeout_s: float) -> list[LockInfo]:
         """Return all matching locks, with a progress line if that is slow."""
@@ -107,7 +115,7 @@ def list_locks(
 
     There is one line for each holder of each name. A lock must match every filter that you give. Long lists are
     read in pages, so they are not a consistent snapshot. --json prints one lock per line or, with --watch, one line
-    per refresh.
+    per refresh. If the list breaks off midway, the last line is an error object and the exit code is not 0.
 
     --watch refreshes at most once a second. Joining a queue changes no lock, so the number of waiters is that of
     the last refresh. With --waiting, --session, or --owner without --prefix, the list is read every second.
@@ -133,18 +141,43 @@ def list_locks(
             "--waiting needs --owner or --session; `raftlock get NAME` shows the queue of a name"
         )
     wanted = Filter(prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale)
+    click.get_current_context().call_on_close(partial(gc.set_threshold, *gc.get_threshold()))
+    gc.set_threshold(GC_THRESHOLD)
 
     async def main() -> None:
         async with connect(endpoints, timeout) as client:
             if watch:
                 await _keep_showing(client, wanted, as_json, timeout)
             elif as_json:
-                async for page in wanted.pages(client):
-                    click.echo("".join(f"{json.dumps(to_json(i))}\n" for i in page), nl=False)
+                await _print_json(wanted.pages(client))
             else:
-                click.echo(table(await wanted.read(client, timeout)))
+                await _print_table(wanted.pages(client), timeout)
 
     run(main())
+
+
+async def _print_json(pages: AsyncIterator[list[LockInfo]]) -> None:
+    """Print each page as it arrives."""
+    count = 0
+    try:
+        async for page in pages:
+            for lines in batched(map(json_line, page), LINES_PER_WRITE, strict=False):
+                click.echo("".join(lines), nl=False, color=True)  # no colours to search and strip
+            count += len(page)
+    except RaftlockError:
+        if count:
+            warn(f"the list is incomplete: it broke off after {counted(count, 'lock')}")
+        raise
+
+
+async def _print_table(pages: AsyncIterator[list[LockInfo]], timeout_s: float) -> None:
+    """Print nothing until all pages have arrived."""
+    rows = Table()
+    with asking(timeout_s):
+        async for page in pages:
+            rows.add(page)
+    for lines in rows.pages():
+        click.echo("\n".join(lines))
 
 
 class _Trigger:
@@ -198,6 +231,6 @@ async def _keep_showing(
         elif show:
             if on_screen:
                 click.clear()
-            click.echo(table(found))
+            click.echo("\n".join(table(found)))
         await asyncio.sleep(REFRESH_S)
         check_stdout()

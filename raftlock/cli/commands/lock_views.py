@@ -1,18 +1,16 @@
-"""Locks, queues and forced releases as text and as JSON."""
+"""Locks, queues and forced releases as text."""
 
-import time
-from collections.abc import Iterable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 
+from raftlock.cli.commands.lock_json import CACHED_TEXTS_MAX, STATE_NAMES, to_json, utc
 from raftlock.cli.output import printable
-from raftlock.client import Description, Forcing, LockInfo
+from raftlock.client import Description, LockInfo
+
+LIST_COLUMNS = ("resource", "state", "owner", "token", "ttl", "waiters", "age", "kind")
 
 
-def utc(wall_s: float) -> str:
-    """Format a time to the second."""
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(wall_s))
-
-
+@lru_cache(CACHED_TEXTS_MAX)
 def age_text(seconds: float) -> str:
     """Format an age by its two largest units, such as 45s, 3m20s or 2d5h."""
     minutes, whole = divmod(int(seconds), 60)
@@ -25,50 +23,6 @@ def age_text(seconds: float) -> str:
     return f"{minutes}m{whole}s" if minutes else f"{whole}s"
 
 
-def to_json(info: LockInfo) -> dict[str, Any]:
-    """Return a lock's JSON form."""
-    claim = info.claim
-    return {
-        "resource": info.resource,
-        "state": info.state.name.lower(),
-        "owner": info.owner,
-        "token": info.token,
-        "ttl": info.ttl,
-        "expires_in": info.expires_in,
-        "since": utc(info.since),
-        "age": round(info.age, 3),
-        "kind": claim and claim.kind,
-        "weight": claim and claim.weight,
-        "limit": claim and claim.limit,
-        "names": claim and info.names,
-        "waiters": info.waiters,
-        "session": info.session,
-        "principal": info.principal,
-        "address": info.address,
-        "metadata": info.metadata,
-    }
-
-
-def details_json(found: Description) -> dict[str, Any]:
-    """Return all holders of a name, its queue and its forced releases."""
-    return {
-        "holders": [*map(to_json, found.holders)],
-        "queue": [*map(to_json, found.queue)],
-        "forcings": [*map(_forcing_json, found.forcings)],
-    }
-
-
-def _forcing_json(forcing: Forcing) -> dict[str, Any]:
-    return {
-        "token": forcing.token,
-        "owner": forcing.owner,
-        "principal": forcing.principal,
-        "address": forcing.address,
-        "reason": forcing.reason,
-        "time": utc(forcing.time),
-    }
-
-
 def details_text(found: Description) -> str:
     """Return the fields of a sole holder or a table of several, the queue and the forced releases."""
     sections = []
@@ -78,59 +32,93 @@ def details_text(found: Description) -> str:
         used = f", weight {found.weight} of {found.limit}" if found.limit else ""
         names = ["owner", "state", "token", "ttl", "age", "kind", "metadata"]
         title = f"holders ({len(found.holders)}{used}):"
-        sections.append(_section(title, _table(names, found.holders)))
+        sections.append(_section(title, table(found.holders, names)))
     if found.queue:
         names = ["owner", "waiting", "kind", "metadata"]
-        sections.append(_section(f"queue ({len(found.queue)}):", _table(names, found.queue)))
+        sections.append(_section(f"queue ({len(found.queue)}):", table(found.queue, names)))
     if found.forcings:
         lines = (f"{utc(f.time)}  {f.owner} (token {f.token}) was {f}" for f in found.forcings)
         sections.append(_section("forced out:", map(printable, lines)))
     return "\n\n".join(sections)
 
 
-def table(found: Iterable[LockInfo]) -> str:
-    """Return locks as aligned lines."""
-    names = ("resource", "state", "owner", "token", "ttl", "waiters", "age", "kind")
-    return "\n".join(_table(names, found))
-
-
 def _section(title: str, lines: Iterable[str]) -> str:
     return "\n  ".join([title, *lines])
 
 
-def _cells(info: LockInfo) -> dict[str, Any]:
-    """Return the fields for people. `kind` stands for the weight, the limit and the names too."""
-    cells = to_json(info)
-    weight, limit, names = cells.pop("weight"), cells.pop("limit"), cells.pop("names")
-    if cells["kind"] == "semaphore":
-        cells["kind"] += f" {weight}/{limit}"
-    if names and names > 1:
-        cells["kind"] += f", one of {names} names"
-    return cells | {
-        "token": info.token or None,
-        "ttl": "session" if info.ttl is None else f"{info.ttl:g}s",
-        "expires_in": None if info.expires_in is None else f"{info.expires_in:g}s",
-        "age": age_text(info.age),
-    }
+def _kind(info: LockInfo) -> str:
+    """Return the kind, which stands for the weight, the limit and the names too."""
+    if (claim := info.claim) is None:
+        return "-"
+    text: str = claim.kind
+    if text == "semaphore":
+        text += f" {claim.weight}/{claim.limit}"
+    return f"{text}, one of {info.names} names" if info.names > 1 else text
 
 
-def _shown(value: Any) -> str:
-    return "-" if value is None else printable(str(value))
+@lru_cache(CACHED_TEXTS_MAX)
+def _seconds(seconds: float | None, otherwise: str) -> str:
+    return otherwise if seconds is None else f"{seconds:g}s"
+
+
+_CELLS: dict[str, Callable[[LockInfo], str]] = {
+    "resource": lambda info: printable(info.resource),
+    "state": lambda info: STATE_NAMES[info.state],
+    "owner": lambda info: printable(info.owner),
+    "token": lambda info: str(info.token or "-"),
+    "ttl": lambda info: _seconds(info.ttl, "session"),
+    "expires_in": lambda info: _seconds(info.expires_in, "-"),
+    "age": lambda info: age_text(info.age // 1),
+    "waiting": lambda info: age_text(info.age // 1),
+    "kind": _kind,
+    "waiters": lambda info: str(info.waiters),
+    "metadata": lambda info: printable(str(info.metadata or "-")),
+}
+"""The fields for people, by the name of their column."""
 
 
 def _fields(info: LockInfo) -> str:
-    cells = _cells(info)
+    values = to_json(info)
+    del values["weight"], values["limit"], values["names"]
+    cells = {
+        name: _CELLS[name](info) if name in _CELLS else printable(str(value))
+        for name, value in values.items()
+    }
+    if not info.metadata:
+        cells["metadata"] = "{}"
     if info.offer:
         cells["state"] += " (its waiter may already be using it)"
     width = max(map(len, cells)) + 1
-    return "\n".join(f"{name + ':':<{width}} {_shown(value)}" for name, value in cells.items())
+    return "\n".join(f"{name + ':':<{width}} {cell}" for name, cell in cells.items())
 
 
-def _table(names: Sequence[str], found: Iterable[LockInfo]) -> list[str]:
-    rows = [list(names)]
-    for info in found:
-        cells = _cells(info)
-        cells |= {"waiting": cells["age"], "metadata": info.metadata or None}
-        rows.append([_shown(cells[name]) for name in names])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in rows]
+class Table:
+    """Locks as aligned lines. No line is known until the widest cell is, so all cells are kept."""
+
+    def __init__(self, names: Sequence[str] = LIST_COLUMNS) -> None:
+        self._names = names
+        self._widths = [len(name) for name in names]
+        self._pages = [names]
+        """Each column of a page is one string with a cell on each line, which saves memory."""
+
+    def add(self, page: Sequence[LockInfo]) -> None:
+        """Add a row for each lock."""
+        if page:
+            columns = [[*map(_CELLS[name], page)] for name in self._names]
+            widest = (max(map(len, column)) for column in columns)
+            self._widths = [*map(max, self._widths, widest, strict=True)]
+            self._pages.append([*map("\n".join, columns)])
+
+    def pages(self) -> Iterator[list[str]]:
+        """Yield the lines, a page at a time. The first page is the heading."""
+        template = "  ".join(f"%-{width}s" for width in self._widths)
+        for columns in self._pages:
+            rows = zip(*(column.split("\n") for column in columns), strict=True)
+            yield [(template % row).rstrip() for row in rows]
+
+
+def table(found: Sequence[LockInfo], names: Sequence[str] = LIST_COLUMNS) -> list[str]:
+    """Return locks as aligned lines."""
+    rows = Table(names)
+    rows.add(found)
+    return [line for page in rows.pages() for line in page]
