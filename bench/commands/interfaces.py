@@ -14,13 +14,14 @@ import time
 from typing import Any
 
 from bench.interfaces import runner
-from bench.interfaces.rows import groups
-from bench.interfaces.runner import UNITS, Result, Row
+from bench.interfaces.rows import WITH_GATEWAYS, groups
+from bench.interfaces.runner import Result, Row
 from bench.interfaces.stage import ETCD, Sizes, Stage
 from bench.report.machine import machine_line
 from bench.report.options import UsageError, count, positive
 from bench.report.results import write
 from bench.report.table import cell, table
+from bench.report.targets import UNITS, wanted
 
 FULL: dict[str, Any] = {"rounds": 5, "seconds": 1.0, "size": 1_000_000}
 QUICK: dict[str, Any] = {"rounds": 1, "seconds": 0.2, "size": 10_000}
@@ -32,7 +33,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--rows", default="*", help="rows, groups or patterns such as 'tls-*', with commas between")
     add("--list", action="store_true", help="print the groups and rows, and measure nothing")
     add("--quick", action="store_true", help="a smoke test: small sizes and one short round")
-    add("--rounds", type=count, help=f"fewer if a row is slow (default: {FULL['rounds']})")
+    add(
+        "--rounds",
+        type=count,
+        help=f"fewer if a row is slow or has no target (default: {FULL['rounds']})",
+    )
     add("--seconds", type=positive, help=f"of one side in one round (default: {FULL['seconds']:g})")
     add("--size", type=count, help="locks or records; other large sizes follow (default: 1e6)")
     add("--limit", type=positive, default=150.0, help="seconds for a row, with its set-up")
@@ -51,8 +56,8 @@ def run(options: argparse.Namespace) -> int:
         return 0
     results: list[Result] = []
     timing = {"rounds": options.rounds, "seconds": options.seconds, "limit_s": options.limit}
-    for rows in chosen.values():
-        with Stage(sizes) as stage:
+    for group, rows in chosen.items():
+        with Stage(sizes, gateways=group in WITH_GATEWAYS) as stage:
             for row in rows:
                 began = time.monotonic()
                 results.append(result := runner.measure(row, stage, **timing))
@@ -67,7 +72,7 @@ def run(options: argparse.Namespace) -> int:
 
 def select(all_groups: dict[str, list[Row]], patterns: str) -> dict[str, list[Row]]:
     """Return the rows whose name or group matches. Raise UsageError for a pattern that none does."""
-    wanted: set[str] = set()
+    names: set[str] = set()
     for pattern in patterns.split(","):
         found = {
             row.name
@@ -77,22 +82,22 @@ def select(all_groups: dict[str, list[Row]], patterns: str) -> dict[str, list[Ro
         }
         if not found:
             raise UsageError(f"--rows: {pattern!r} matches no row or group (see --list)")
-        wanted |= found
+        names |= found
     return {
         group: chosen
         for group, rows in all_groups.items()
-        if (chosen := [row for row in rows if row.name in wanted])
+        if (chosen := [row for row in rows if row.name in names])
     }
 
 
 def _figures(result: Result) -> str:
     return "; ".join(
-        f"{label} " + ", ".join(f"{cell(float(value))} {UNITS[key]}" for key, value in side.items())
+        f"{label} " + ", ".join(f"{cell(float(value))}{UNITS[key]}" for key, value in side.items())
         for label, side in result["sides"].items()
     )
 
 
 def _line(result: Result) -> tuple[Any, ...]:
-    target = result["target"] and f"{'>=' if result['at_least'] else '<='} {result['target']:g}"
+    target = wanted(result) if result["target"] else None
     figures = result["error"].partition("\n")[0] if "error" in result else _figures(result)
     return result["name"], result.get("ratio"), target, result["verdict"], figures

@@ -1,4 +1,4 @@
-"""Draw the --json results of `compare --curve` and `failover` as SVG files."""
+"""Draw the --json results of `compare --curve`, `failover` and `interfaces` as SVG files."""
 
 import argparse
 from collections import Counter
@@ -7,14 +7,17 @@ from typing import Any
 
 import matplotlib as mpl
 from matplotlib.figure import Figure
+from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator, NullFormatter
 
 from bench.report.results import BenchError, reading
+from bench.report.targets import achieved, margin, wanted
 
 BIN_MS = 50
 STYLE: dict[Any, Any] = {"svg.fonttype": "none", "svg.hashsalt": "raftlock", "font.size": 9}
 """Text stays text and ids are fixed, so that the files are small and reproducible."""
 FAULTS = {"kill": "SIGKILL", "stop": "SIGSTOP", "cut": "Network partition", "term": "SIGTERM"}
+VERDICTS = {"met": "tab:blue", "missed": "tab:orange"}
 SYSTEMS = {
     "raftlock": ("raftlock", "3 nodes, fsync", "tab:blue"),
     "etcd": ("etcd", "3 nodes, fsync", "tab:orange"),
@@ -31,7 +34,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    drawers = {"compare": draw_compare, "failover": draw_failover}
+    drawers = {"compare": draw_compare, "failover": draw_failover, "interfaces": draw_interfaces}
     for name in options.results:
         with reading(name, drawers) as document, mpl.rc_context(STYLE):
             figure, about = Figure((8.0, 4.8), layout="constrained"), document["machine"]
@@ -87,3 +90,31 @@ def draw_failover(figure: Figure, results: dict[str, Any], options: dict[str, An
         axes.legend(fontsize=7, loc="lower right", bbox_to_anchor=(1, 0.95), ncols=3, frameon=False)
     rows[-1].set_xlabel("Time since the fault (ms)")
     figure.suptitle(f"Leader failure: a typical one of {options['kills']} faults of each kind")
+
+
+def draw_interfaces(figure: Figure, results: dict[str, Any], _options: dict[str, Any]) -> None:
+    """Draw how far each row is from its target, on a scale where better is always to the right."""
+    rows = [row for row in results["rows"] if row["target"]]
+    if not rows:
+        raise BenchError("no row of this result has a target")
+    axes = figure.subplots()
+    margins = [1.0 if row["verdict"] == "failed" else margin(row) for row in rows]
+    colors = [VERDICTS.get(row["verdict"], "none") for row in rows]
+    axes.barh(range(len(rows)), [one - 1 for one in margins], 0.6, left=1, color=colors)
+    axes.set_yticks(range(len(rows)), [row["title"].replace("`", "") for row in rows])
+    axes.set(xscale="log", ylim=(len(rows) - 0.5, -0.5), xlabel="Times as good as the target")
+    axes.set_xlim(min(0.5, min(margins) / 1.1), max(2.0, max(margins) * 1.1))
+    axes.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+    axes.xaxis.set(major_formatter="{x:g}", minor_formatter=NullFormatter())
+    axes.axvline(1.0, color="black", linewidth=1)
+    axes.grid(axis="x", alpha=0.3)
+    texts = [
+        "failed" if row["verdict"] == "failed" else f"{achieved(row)} (target: {wanted(row)})"
+        for row in rows
+    ]
+    axes.secondary_yaxis("right").set_yticks(range(len(rows)), texts)
+    handles = [Patch(color=color, label=f"Target {verdict}") for verdict, color in VERDICTS.items()]
+    axes.legend(
+        handles=handles[::-1], loc="lower center", bbox_to_anchor=(0.5, 1), ncols=2, frameon=False
+    )
+    figure.suptitle("Each interface against its target")

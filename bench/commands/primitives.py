@@ -3,13 +3,13 @@
   costs       CPU time of all three nodes for an acquire and its release, in batches of 1,000
   watchers    the same for exclusive locks, with and without idle watches of other names
   readers     readers queued behind a writer: whether all get in, and any node's longest stall
-  interfaces  the median latency of single calls through Client, AsyncClient and HTTP
 
 The watchers' cost is that of the steady state. It leaves out the name index, which a node builds when
 a watch of a prefix starts, and keeps up for the next 200,000 acquires.
 
 All parts take about three minutes. A ratio above its target does not change the exit code, but a
-reader that was not let in does. For exclusive locks against an earlier commit, use `against`.
+reader that was not let in does. For exclusive locks against an earlier commit, use `against`; for
+single calls through the clients, `interfaces`.
 """
 
 import argparse
@@ -18,26 +18,20 @@ from typing import Any
 import uvloop
 
 from bench.comparison import primitives
-from bench.comparison.primitives import FEW, KINDS, crowded_name, few_name
-from bench.harness.cluster import LocalCluster, local_cluster
+from bench.harness.cluster import local_cluster
 from bench.loads.claims import BATCH
-from bench.loads.interfaces import interfaces, locking, median_ms, reading
 from bench.report.machine import machine_line
 from bench.report.options import UsageError, count, names_in, positive
 from bench.report.results import write
 from bench.report.table import records_table
-from raftlock.client import Claim
-from raftlock.loadgen.load import find_leader
 from raftlock_wire import limits
 
-PARTS = ("costs", "watchers", "readers", "interfaces")
+PARTS = ("costs", "watchers", "readers")
 SIZES_MAX = {
     "holders": limits.HOLDERS_PER_RESOURCE_MAX - BATCH,
     "readers": limits.WAITERS_PER_RESOURCE_MAX,
     "watchers": limits.WATCHES_MAX,
 }
-CALLS_PER_ROUND = 40
-"""Each kind of call through an interface is repeated for this fraction of a round."""
 COLUMNS = {
     "costs": {
         "case": "acquire and release",
@@ -55,10 +49,6 @@ COLUMNS = {
         "stall_before_ms": "longest stall ms: before",
         "longest_stall_ms": "after",
         "target_ms": "target",
-    },
-    "interfaces": {
-        "call": "median ms",
-        **{name: name for name in ("Client", "AsyncClient", "HTTP")},
     },
 }
 
@@ -91,14 +81,11 @@ def measure(parts: list[str], options: argparse.Namespace) -> dict[str, list[dic
     """Return the rows of each table."""
     found: dict[str, list[dict[str, Any]]] = {name: [] for name in COLUMNS}
     timing = {"rounds": options.rounds, "seconds": options.seconds}
-    if "costs" in parts or "interfaces" in parts:
+    if "costs" in parts:
         with local_cluster() as cluster:
             uvloop.run(primitives.fill(cluster.endpoints, options.holders))
-            if "costs" in parts:
-                job = primitives.claim_costs(cluster.endpoints, holders=options.holders, **timing)
-                found["costs"] = uvloop.run(job)
-            if "interfaces" in parts:
-                found["interfaces"] = time_calls(cluster, options)
+            job = primitives.claim_costs(cluster.endpoints, holders=options.holders, **timing)
+            found["costs"] = uvloop.run(job)
     if "watchers" in parts:
         with local_cluster() as first, local_cluster() as second:
             pair = first.endpoints, second.endpoints
@@ -109,22 +96,3 @@ def measure(parts: list[str], options: argparse.Namespace) -> dict[str, list[dic
             row = uvloop.run(primitives.let_readers_in(cluster.endpoints, options.readers))
             found["readers"].append(row)
     return found
-
-
-def time_calls(cluster: LocalCluster, options: argparse.Namespace) -> list[dict[str, Any]]:
-    """Time each call on the leader of a filled cluster, at a small and a large size."""
-    calls = {"lock, exclusive": locking(Claim("single"))}
-    for size in (2, limits.CLAIMS_MAX):
-        calls[f"lock, {size} names"] = locking(*(Claim(f"single:{n}") for n in range(size)))
-    for size, name_of in ((FEW, few_name), (options.holders, crowded_name)):
-        for kind, (_, limit) in KINDS.items():
-            claim = Claim(name_of(kind), shared=not limit, limit=limit or None)
-            calls[f"lock, {kind}, {size:,} holders"] = locking(claim)
-        calls[f"get all of {size:,} holders"] = reading("get", name_of("shared"), size)
-        calls[f"start a watch of {size:,} holders"] = reading("watch", name_of("shared"), size)
-    leader, seconds = uvloop.run(find_leader(cluster.endpoints)), options.seconds / CALLS_PER_ROUND
-    with interfaces(leader, cluster.http_address(leader)) as ways:
-        return [
-            {"call": text, **{name: median_ms(call, way, seconds) for name, way in ways.items()}}
-            for text, call in calls.items()
-        ]

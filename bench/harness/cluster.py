@@ -52,6 +52,11 @@ class LocalCluster:
         return f"127.0.0.1:{int(endpoint.rpartition(':')[2]) + 20}"
 
     @staticmethod
+    def etcd_address(endpoint: str) -> str:
+        """Return the address of that node's etcd gateway, if it has one."""
+        return f"127.0.0.1:{int(endpoint.rpartition(':')[2]) + 30}"
+
+    @staticmethod
     def metrics(endpoint: str) -> dict[str, float]:
         """Scrape the node with this client address. Each metric is summed over its labels."""
         address = LocalCluster.http_address(endpoint)

@@ -14,8 +14,8 @@ import uvloop
 from bench.interfaces.runner import Measure, Sample, Side
 from bench.interfaces.stage import ETCD, Fixture, Stage, Target, etcd, plain, unique
 from bench.loads.closed_loop import failed
+from bench.peers import etcd_api
 from bench.peers.base import Peer
-from bench.peers.etcd import EtcdWaiter
 from bench.peers.raftlock import Raftlock
 from bench.report.results import BenchError
 from raftlock.client import AsyncClient, Client
@@ -112,19 +112,22 @@ def tasks(count: int, cluster: Fixture[Target] = plain) -> Side:
     return lambda stage: partial(_repeat, partial(opener, stage.get(cluster)))
 
 
-def contenders(count: int) -> Side:
-    """Return AsyncClients that all want one lock."""
+def contenders(count: int, *, election: bool = False) -> Side:
+    """Return AsyncClients that all want one lock, or to lead one election."""
 
     async def opener(target: Target, stack: AsyncExitStack) -> AsyncIterator[tuple[Guard, Block]]:
         for guard in _guards(count, contended=True):
             client = await stack.enter_async_context(AsyncClient(**target.client_options))
-            yield guard, partial(client.lock, guard.name, ttl=TTL_S, wait=WAIT_S)
+            if election:
+                yield guard, partial(client.election(guard.name).campaign, "bench", ttl=TTL_S)
+            else:
+                yield guard, partial(client.lock, guard.name, ttl=TTL_S, wait=WAIT_S)
 
     return lambda stage: partial(_repeat, partial(opener, stage.get(plain)))
 
 
 @contextlib.asynccontextmanager
-async def aetcd_lock(client: aetcd.Client, name: str) -> AsyncIterator[None]:
+async def _aetcd_lock(client: aetcd.Client, name: str) -> AsyncIterator[None]:
     """Hold aetcd's lock. Its own `async with` would not report a refusal."""
     lock = client.lock(name.encode(), ttl=ETCD_TTL_S)
     if not await lock.acquire(timeout=0):
@@ -140,25 +143,29 @@ def aetcd_tasks(count: int) -> Side:
     async def opener(address: str, stack: AsyncExitStack) -> AsyncIterator[tuple[Guard, Block]]:
         client = await stack.enter_async_context(aetcd.Client(*host_and_port(address)))
         for guard in _guards(count, contended=False):
-            yield guard, partial(aetcd_lock, client, guard.name)
+            yield guard, partial(_aetcd_lock, client, guard.name)
 
     return lambda stage: partial(_repeat, partial(opener, stage.get(etcd)))
 
 
-def etcd_contenders(count: int) -> Side:
-    """Return clients of etcd's lock service that all want one lock."""
+def etcd_contenders(count: int, *, election: bool = False) -> Side:
+    """Return clients of etcd's lock service, or of its election service, that all want one name."""
 
     @contextlib.asynccontextmanager
-    async def block(waiter: EtcdWaiter) -> AsyncIterator[None]:
-        await waiter.lock()
-        yield
-        await waiter.unlock()
+    async def block(client: etcd_api.Client, name: bytes, lease: int) -> AsyncIterator[None]:
+        if election:
+            term = await client.campaign(name, lease)
+            yield
+            await client.resign(term)
+        else:
+            key = await client.lock(name, lease)
+            yield
+            await client.unlock(key)
 
     async def opener(address: str, stack: AsyncExitStack) -> AsyncIterator[tuple[Guard, Block]]:
         for guard in _guards(count, contended=True):
-            waiter = EtcdWaiter(address, guard.name)
-            stack.push_async_callback(waiter.close)
-            yield guard, partial(block, waiter)
+            client = await stack.enter_async_context(contextlib.aclosing(etcd_api.Client(address)))
+            yield guard, partial(block, client, guard.name.encode(), await client.lease())
 
     return lambda stage: partial(_repeat, partial(opener, stage.get(etcd)))
 

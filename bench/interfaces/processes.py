@@ -17,7 +17,7 @@ from typing import IO
 
 from bench.harness.process import peak_rss, program
 from bench.interfaces.runner import Measure, Sample, Side
-from bench.interfaces.stage import Fixture, Stage, Target, held_prefix, holding, logged, plain
+from bench.interfaces.stage import Holding, Stage, Target, held_prefix, logged, plain
 from bench.report.results import BenchError, expect
 
 POLL_S = 0.02
@@ -71,9 +71,8 @@ def _repeated(command: Sequence[str], environment: Mapping[str, str], seconds: f
     return {"ms": statistics.median(took) * 1e3}
 
 
-def lock_command(cluster: Fixture[Target] = plain) -> Side:
-    command = "lock", "x", "--", "true"
-    return lambda stage: partial(_repeated, raftlock(*command), stage.get(cluster).environment)
+def lock_command(stage: Stage) -> Measure:
+    return partial(_repeated, raftlock("lock", "x", "--", "true"), stage.get(plain).environment)
 
 
 def bare_python(_stage: Stage) -> Measure:
@@ -102,7 +101,7 @@ def _listed(out: IO[str]) -> int:
 def list_command(locks: int) -> Side:
     """Return `list --json` of so many locks."""
     arguments = "list", "--json", "--prefix", held_prefix(locks)
-    return lambda stage: _once(stage.get(holding, locks), arguments, _listed, locks)
+    return lambda stage: _once(stage.get(Holding(locks)), arguments, _listed, locks)
 
 
 def _reported(out: IO[str]) -> int:

@@ -1,51 +1,198 @@
 """Every row of `bench interfaces`. The rows of a group share their clusters."""
 
-from bench.interfaces import loops, processes, wrk
-from bench.interfaces.runner import Row
-from bench.interfaces.stage import Sizes
+from collections.abc import Sequence
+
+from bench.comparison.primitives import KINDS, crowded_name, few_name
+from bench.etcd.systems import Gateways, Reference
+from bench.interfaces import go, javascript, loops, processes, wrk
+from bench.interfaces.calls import ALL, GATEWAY, JAVASCRIPT, OWN, Call, through
+from bench.interfaces.runner import Row, Side
+from bench.interfaces.stage import (
+    BUSY,
+    FEW,
+    RARE,
+    Fixture,
+    Holding,
+    Sizes,
+    Target,
+    crowded,
+    held_prefix,
+    logged,
+    plain,
+    secure,
+)
+from raftlock_wire.limits import CLAIMS_MAX
 
 RATE = "per_second"
+CALL_SHARE, LOOP_SHARE = 0.1, 0.4
+"""Rows without a target take shorter samples."""
+ONE_RUN = 0.0
+"""The share of a row whose sample is one run of a command, however long that takes."""
+WITH_GATEWAYS = ("calls", "reads", "tls")
+"""The groups whose clusters also serve etcd's API."""
+LOCK = Call("lock", (["one"], {}))
+TERMS = {"shared": {"shared": True}, "semaphore": {"limit": KINDS["semaphore"][1]}}
 
 
 def groups(sizes: Sizes) -> dict[str, list[Row]]:
-    return _with_targets(sizes)
-
-
-# fmt: off
-def _with_targets(sizes: Sizes) -> dict[str, list[Row]]:
-    listing = processes.list_command(sizes.locks)
-    tenth = sizes.locks // 10
+    """Return the rows, those with targets first."""
     return {
         "wrk": [
             Row("http", "HTTP acquires, 64 connections", RATE,
                 {"raftlock": wrk.acquires(64), "etcd's JSON put": wrk.etcd_puts(64)}, target=2),
         ],
-        "clients": [
-            Row("handover", "Handovers of one lock, 64 clients", RATE,
-                {"AsyncClient": loops.contenders(64), "etcd's lock service": loops.etcd_contenders(64)},
-                target=1.7),
-            Row("single", "One request at a time", RATE,
-                {"raftlock": loops.single_requests, "etcd": loops.etcd_single_requests}, target=1.3),
-            Row("tasks", "AsyncClient, 200 tasks", RATE,
-                {"AsyncClient": loops.tasks(200), "aetcd's lock": loops.aetcd_tasks(200)}, target=10),
-            Row("threads", "Client, 16 threads", RATE,
-                {"Client": loops.threads(16), "AsyncClient, 16 tasks": loops.tasks(16)}, target=0.8),
-            Row("command", "`raftlock lock x -- true`", "ms",
-                {"raftlock": processes.lock_command(), '`python -c "import asyncio"`': processes.bare_python},
-                target=1.6),
+        "clients": _clients(),
+        "table": _table(sizes),
+        "audit": _audit(sizes),
+        "calls": _locks(),
+        "reads": _reads(sizes),
+        "crowds": _crowds(sizes),
+        "loops": _loops(),
+        "go": [
+            _loop(f"mutex-{count}", f"etcd's Go client, {clients} by Mutex",
+                  {"raftlock": go.mutexes(Gateways, count), "etcd": go.mutexes(Reference, count)})
+            for count, clients in ((1, "one client"), (64, "64 clients"))
         ],
-        "table": [
-            Row("list", f"`list --json`, {sizes.locks:,} locks", "cpu_s",
-                {"raftlock": listing}, compared=False, target=4),
-            Row("list-memory", f"Peak RSS of `list --json`, {sizes.locks:,} locks", "peak_mb",
-                {"raftlock": listing, f"{tenth:,} locks": processes.list_command(tenth)}, target=1.2),
-        ],
-        "audit": [
-            Row(f"{kind}-{source}", f"{title} from {where}, {sizes.records:,} records", "s",
+        "tls": _tls(),
+    }  # fmt: skip
+
+
+def _loop(name: str, title: str, sides: dict[str, Side]) -> Row:
+    return Row(name, title, RATE, sides, share=LOOP_SHARE)
+
+
+def _call(
+    name: str,
+    title: str,
+    call: Call,
+    interfaces: Sequence[str],
+    cluster: Fixture[Target] = plain,
+    keys: int = 0,
+) -> Row:
+    sides = {interface: through(interface, call, cluster, keys=keys) for interface in interfaces}
+    return Row(name, title, "ms", sides, compared=False, share=CALL_SHARE)
+
+
+def _clients() -> list[Row]:
+    return [
+        Row("handover", "Handovers of one lock, 64 clients", RATE,
+            {"AsyncClient": loops.contenders(64), "etcd's lock service": loops.etcd_contenders(64)},
+            target=1.7),
+        Row("single", "One request at a time", RATE,
+            {"raftlock": loops.single_requests, "etcd": loops.etcd_single_requests}, target=1.3),
+        Row("tasks", "`AsyncClient`, 200 tasks", RATE,
+            {"AsyncClient": loops.tasks(200), "aetcd's lock": loops.aetcd_tasks(200)}, target=10),
+        Row("threads", "`Client`, 16 threads", RATE,
+            {"Client": loops.threads(16), "`AsyncClient`, 16 tasks": loops.tasks(16)}, target=0.8),
+        Row("command", "`raftlock lock x -- true`", "ms",
+            {"raftlock": processes.lock_command, '`python -c "import asyncio"`': processes.bare_python},
+            target=1.6),
+    ]  # fmt: skip
+
+
+def _table(sizes: Sizes) -> list[Row]:
+    listing, tenth = processes.list_command(sizes.locks), sizes.locks // 10
+    return [
+        Row("list", f"`list --json`, {sizes.locks:,} locks", "cpu_s",
+            {"raftlock": listing}, compared=False, target=4, share=ONE_RUN),
+        Row("list-memory", "Peak RSS of that `list --json`", "peak_mb",
+            {"raftlock": listing, f"{tenth:,} locks": processes.list_command(tenth)}, target=1.2,
+            share=ONE_RUN),
+    ]  # fmt: skip
+
+
+def _audit(sizes: Sizes) -> list[Row]:
+    records = f"{sizes.records:,} records"
+    # The JavaScript client does not read the audit log.
+    readers = [interface for interface in OWN if interface != JAVASCRIPT]
+    return [
+        *(
+            Row(f"{kind}-{source}", f"{title}, {records} from {where}", "s",
                 {"raftlock": processes.audit_command(kind, from_disk=source == "disk")},
-                compared=False, target=target)
+                compared=False, target=target, share=ONE_RUN)
             for source, where, target in (("disk", "disk", 3), ("nodes", "the nodes", 10))
             for kind, title in (("report", "`audit report`"), ("csv", "CSV export"))
-        ],
+        ),
+        *(
+            _call(f"history-{size}", f"History of {holds:,} holds in {records}",
+                  Call("history", (name,), holds), readers, logged)
+            for size, name, holds in (("small", RARE, FEW), ("large", BUSY, sizes.holds))
+        ),
+    ]  # fmt: skip
+
+
+def _locks() -> list[Row]:
+    rows = [_call("lock", "Lock and release", LOCK, ALL)]
+    for size, count in ("small", 2), ("large", CLAIMS_MAX):
+        names = [f"several/{number}" for number in range(count)]
+        rows += [
+            _call(f"names-{size}", f"Lock {count} names at once", Call("lock", (names, {})), ALL),
+            _call(f"changes-{size}", f"Watch those {count} names being locked",
+                  Call("watch", ("several/", names), count), ALL),
+        ]  # fmt: skip
+    election = Call("elect", ("election", value := "http://10.0.0.5:8080"), value)
+    return [*rows, _call("election", "Campaign, read the leader and resign", election, ALL)]
+
+
+def _reads(sizes: Sizes) -> list[Row]:
+    return [
+        _call(f"{name}-{size}", title.format(f"{count:,}"),
+              Call(method, (held_prefix(count), *more), count), ALL, Holding(count), keys=count)
+        for name, title, method, more in (
+            ("locks", "List {} locks", "locks", ()),
+            ("watch", "Start a watch of {} locks", "watch", ([],)),
+        )
+        for size, count in (("small", FEW), ("large", sizes.holders))
+    ]  # fmt: skip
+
+
+def _crowds(sizes: Sizes) -> list[Row]:
+    crowds = ("small", FEW, few_name), ("large", sizes.holders, crowded_name)
+    return [
+        *(
+            _call(f"{kind}-{size}", f"{title} beside {count:,} holders",
+                  Call("lock", ([name_of(kind)], TERMS[kind])), OWN, crowded)
+            for kind, title in (("shared", "Shared lock"), ("semaphore", "Semaphore"))
+            for size, count, name_of in crowds
+        ),
+        *(
+            _call(f"holders-{size}", f"Read all {count:,} holders",
+                  Call("holders", (name_of("shared"),), count), OWN, crowded)
+            for size, count, name_of in crowds
+        ),
+    ]  # fmt: skip
+
+
+def _loops() -> list[Row]:
+    return [
+        _loop("javascript-tasks", "JavaScript, 200 concurrent `withLock`",
+              {"JavaScript": javascript.loop(200), "`AsyncClient`": loops.tasks(200)}),
+        _loop("javascript-handover", "JavaScript, handovers among 64 clients",
+              {"JavaScript": javascript.loop(64, contended=True),
+               "etcd's lock service": loops.etcd_contenders(64)}),
+        _loop("candidates", "Terms of an election, 64 candidates",
+              {"AsyncClient": loops.contenders(64, election=True),
+               "etcd's election service": loops.etcd_contenders(64, election=True)}),
+    ]  # fmt: skip
+
+
+def _tls() -> list[Row]:
+    loads = {
+        "http": ("HTTP acquires, 64 connections", wrk.acquires, 64),
+        "tasks": ("`AsyncClient`, 200 tasks", loops.tasks, 200),
+        "threads": ("`Client`, 16 threads", loops.threads, 16),
+        "javascript": ("JavaScript, 200 concurrent `withLock`", javascript.loop, 200),
     }
-# fmt: on
+    return [
+        *(
+            Row(f"tls-one-{name}", f"TLS and an API key: {interface}, one lock at a time", "ms",
+                {"TLS": through(interface, LOCK, secure), "no TLS": through(interface, LOCK, plain)},
+                share=CALL_SHARE)
+            for name, interface in zip(("client", "async", "javascript", "http", "command", "etcd"), (*OWN, GATEWAY), strict=True)
+        ),
+        *(
+            _loop(f"tls-{name}", f"TLS and an API key: {title}",
+                  {"TLS": load(count, secure), "no TLS": load(count, plain)})
+            for name, (title, load, count) in loads.items()
+        ),
+    ]  # fmt: skip

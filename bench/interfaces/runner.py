@@ -9,10 +9,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from bench.interfaces.stage import Stage
+from bench.report.targets import margin
 from bench.stats.rounds import interleaved
 
-ROUNDS_BUDGET_S = 12.0
-"""No further round starts once a row of single calls has been measured for this long."""
+ROUNDS_BUDGET_S = 8.0
+"""A row whose samples take longer than planned starts no further round after this long."""
+ROUNDS_WITHOUT_TARGET_MAX = 3
 INTERRUPT_AGAIN_S = 5.0
 
 type Sample = dict[str, float]
@@ -22,9 +24,6 @@ type Side = Callable[[Stage], Measure]
 """Sets up what it needs on the stage."""
 type Result = dict[str, Any]
 
-UNITS = {"per_second": "/s", "ms": "ms", "s": "s", "cpu_s": "s of CPU", "peak_mb": "MB"}
-"""The figures that a sample can have. Only a rate is better when it is higher."""
-
 
 @dataclass(frozen=True, slots=True)
 class Row:
@@ -33,6 +32,7 @@ class Row:
     name: str
     title: str
     figure: str
+    """The key of its samples that is judged: one of `targets.UNITS`."""
     sides: Mapping[str, Side]
     compared: bool = field(default=True, kw_only=True)
     """Whether there is a ratio: the first side's figure over the second's."""
@@ -65,42 +65,55 @@ def time_limit(seconds: float) -> Iterator[None]:
 def measure(row: Row, stage: Stage, *, rounds: int, seconds: float, limit_s: float) -> Result:
     """Return a row's result. If it fails, the stage is cleared and the result has an "error"."""
     result: Result = {"name": row.name, "title": row.title, "figure": row.figure}
-    result |= {"target": row.target, "at_least": row.figure == "per_second"}
+    result |= {"compared": row.compared, "target": row.target, "verdict": None}
     try:
         with time_limit(limit_s):
             samples = _sample(row, stage, rounds, seconds * row.share)
-        return result | _judge(row, samples, at_least=result["at_least"])
+        result |= _summary(row, samples)
+        if row.target is not None:
+            result["verdict"] = "met" if margin(result) >= 1 else "missed"
     except (Exception, OverTime) as error:  # noqa: BLE001 - the other rows are still measured
         stage.close()
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
-        return result | {"verdict": "failed", "error": f"{type(error).__name__}: {error}"}
+        result |= {"verdict": "failed", "error": _described(error)}
+    return result
+
+
+def _described(error: BaseException) -> str:
+    notes = getattr(error, "__notes__", [])
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return " ".join([f"{type(error).__name__}: {error}", *notes])
 
 
 def _sample(row: Row, stage: Stage, rounds: int, seconds: float) -> dict[str, list[Sample]]:
+    if row.target is None:
+        rounds = min(rounds, ROUNDS_WITHOUT_TARGET_MAX)
     measures = {label: side(stage) for label, side in row.sides.items()}
     samples: dict[str, list[Sample]] = {label: [] for label in measures}
-    # Setting up the stage does not count, and a row that keeps to `seconds` gets all its rounds.
+    # Twice the planned time, which leaves room for warm-ups.
     end = time.monotonic() + max(ROUNDS_BUDGET_S, 2 * rounds * seconds * len(measures))
     for order in interleaved(list(measures), rounds):
         for label in order:
-            samples[label].append(measures[label](seconds))
+            try:
+                samples[label].append(measures[label](seconds))
+            except BaseException as error:
+                error.add_note(f"(measuring {label})")
+                raise
         if time.monotonic() > end:
             break
     return samples
 
 
-def _judge(row: Row, samples: Mapping[str, list[Sample]], *, at_least: bool) -> Result:
+def _summary(row: Row, samples: Mapping[str, list[Sample]]) -> Result:
     medians = {
         label: {key: round(statistics.median(one[key] for one in each), 3) for key in each[0]}
         for label, each in samples.items()
     }
-    rounds = {label: [one[row.figure] for one in each] for label, each in samples.items()}
     first, *others = (one[row.figure] for one in medians.values())
-    ratio = round(first / others[0], 3) if row.compared else None
-    judged, verdict = first if ratio is None else ratio, None
-    if row.target is not None:
-        met = judged >= row.target if at_least else judged <= row.target
-        verdict = "met" if met else "missed"
-    rounded = {label: [round(one, 3) for one in each] for label, each in rounds.items()}
-    return {"ratio": ratio, "verdict": verdict, "sides": medians, "rounds": rounded}
+    return {
+        "ratio": round(first / others[0], 3) if row.compared else None,
+        "sides": medians,
+        "rounds": {
+            label: [round(one[row.figure], 3) for one in each] for label, each in samples.items()
+        },
+    }

@@ -16,7 +16,7 @@ import trustme
 import uvloop
 
 from bench.comparison import primitives
-from bench.harness.cluster import LocalCluster, local_cluster
+from bench.harness.cluster import ETCD_GATEWAYS, LocalCluster, local_cluster
 from bench.harness.servers import Running
 from bench.loads.claims import BATCH, EXCLUSIVE, connected
 from bench.peers.etcd import Etcd
@@ -50,9 +50,10 @@ class Sizes(NamedTuple):
 class Stage(contextlib.ExitStack):
     """Keeps what fixtures have set up, until it is closed."""
 
-    def __init__(self, sizes: Sizes) -> None:
+    def __init__(self, sizes: Sizes, *, gateways: bool = False) -> None:
         super().__init__()
         self.sizes = sizes
+        self.settings = {ETCD_GATEWAYS: "on"} if gateways else {}
         self._ready: dict[tuple[Any, ...], Any] = {}
 
     def get[T](self, fixture: Callable[..., Iterator[T]], *arguments: object) -> T:
@@ -88,6 +89,10 @@ class Target:
         return self.cluster.http_address(self.leader)
 
     @property
+    def etcd_address(self) -> str:
+        return self.cluster.etcd_address(self.leader)
+
+    @property
     def client_options(self) -> dict[str, Any]:
         return {"endpoints": self.leader, "tls": self.tls, "access_key": self.access_key}
 
@@ -109,8 +114,8 @@ def scratch(_stage: Stage) -> Iterator[Path]:
         yield Path(folder)
 
 
-def plain(_stage: Stage) -> Iterator[Target]:
-    with local_cluster() as cluster:
+def plain(stage: Stage) -> Iterator[Target]:
+    with local_cluster(stage.settings) as cluster:
         yield Target(cluster)
 
 
@@ -128,7 +133,8 @@ def secure(stage: Stage) -> Iterator[Target]:
         f'[keys]\nbench = "sha256:{digest_of(key)}"\n[[allow]]\nwho = ["bench"]\nmay = ["lock"]\n'
     )
     files["ACCESS"].write_text(rules)
-    with local_cluster({f"RAFTLOCK_{name}": str(file) for name, file in files.items()}) as cluster:
+    settings = {f"RAFTLOCK_{name}": str(file) for name, file in files.items()}
+    with local_cluster(stage.settings | settings) as cluster:
         yield Target(cluster, str(files["TLS_CA"]), key)
 
 
@@ -143,17 +149,21 @@ def held_prefix(count: int) -> str:
     return f"held-{count}/"
 
 
-def holding(stage: Stage, count: int) -> Iterator[Target]:
-    """Acquire `count` locks under `held_prefix(count)` on the plain cluster."""
+@dataclass(frozen=True, slots=True)
+class Holding:
+    """The fixture that acquires `count` locks under `held_prefix(count)` on the plain cluster."""
 
-    async def fill() -> None:
-        async with connected(target.leader) as connection:
-            for numbers in batched(range(count), BATCH, strict=False):
-                await connection.acquire([[(f"{prefix}{n}", *EXCLUSIVE)] for n in numbers])
+    count: int
 
-    target, prefix = stage.get(plain), held_prefix(count)
-    uvloop.run(fill())
-    yield target
+    def __call__(self, stage: Stage) -> Iterator[Target]:
+        async def fill() -> None:
+            async with connected(target.leader) as connection:
+                for numbers in batched(range(self.count), BATCH, strict=False):
+                    await connection.acquire([[(f"{prefix}{n}", *EXCLUSIVE)] for n in numbers])
+
+        target, prefix = stage.get(plain), held_prefix(self.count)
+        uvloop.run(fill())
+        yield target
 
 
 def logged(stage: Stage) -> Iterator[Target]:

@@ -64,6 +64,8 @@ class Client:
         self._grant = self.channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
         self._lock = self.channel.unary_unary("/v3lockpb.Lock/Lock")
         self._unlock = self.channel.unary_unary("/v3lockpb.Lock/Unlock")
+        self._campaign = self.channel.unary_unary("/v3electionpb.Election/Campaign")
+        self._resign = self.channel.unary_unary("/v3electionpb.Election/Resign")
 
     async def txn(self, request: bytes, timeout_s: float = CALL_TIMEOUT_S) -> int:
         """Return the revision after a transaction. Raise Refused unless its condition held."""
@@ -95,3 +97,15 @@ class Client:
 
     async def unlock(self, key: bytes) -> None:
         await self._unlock(pb.UnlockRequest(key=key).SerializeToString(), timeout=CALL_TIMEOUT_S)
+
+    async def campaign(self, name: bytes, lease: int) -> pb.LeaderKey:
+        """Wait to lead an election, and return the term."""
+        request = pb.CampaignRequest(name=name, lease=lease, value=b"bench")
+        return pb.CampaignResponse.FromString(
+            await self._campaign(request.SerializeToString())
+        ).leader
+
+    async def resign(self, term: pb.LeaderKey) -> None:
+        await self._resign(
+            pb.ResignRequest(leader=term).SerializeToString(), timeout=CALL_TIMEOUT_S
+        )

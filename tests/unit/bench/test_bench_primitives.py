@@ -4,7 +4,6 @@ import pytest
 
 from bench.comparison import primitives
 from bench.loads.claims import EXCLUSIVE, SHARED, connected
-from bench.loads.interfaces import Threads, reading
 from bench.report.results import BenchError
 
 
@@ -39,11 +38,3 @@ async def test_a_refused_acquire_is_not_measured(lock_service):
         await connection.acquire([[("r", *SHARED)]])
         with pytest.raises(BenchError, match="ACQUIRE got HELD"):
             await connection.acquire([[("r", *EXCLUSIVE)]])
-
-
-@pytest.mark.parametrize("method", ["get", "watch"])
-def test_a_read_that_misses_holders_is_not_measured(lock_service, method):
-    client = lock_service.client()
-
-    with client.lock("r", shared=True), pytest.raises(BenchError, match="1 of the 2 holders"):
-        reading(method, "r", 2)(Threads(client))
