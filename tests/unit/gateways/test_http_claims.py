@@ -54,6 +54,7 @@ def test_claims_are_read_as_the_document_allows(body, claims):
         ({"claims": ["a"]}, "claims[0]", "objects"),
         ({"claims": [A, A]}, "claims[1].resourceId", "distinct"),
         ({"claims": [A, {}]}, "claims[1].resourceId", "1 to 512"),
+        ({"claims": [A, {"resourceId": "é" * 257}]}, "claims[1].resourceId", "512 bytes"),
         ({"claims": [{**A, "ttl": 5}]}, "claims[0].ttl", "shared"),
         ({"claims": [{**A, "limit": 2, "weight": 3}]}, "claims[0].weight", "1 to the limit, 2"),
         ({**A, "claims": [A]}, "resourceId", "absent"),

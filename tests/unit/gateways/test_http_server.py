@@ -123,6 +123,8 @@ async def test_a_bug_is_a_problem_with_the_requests_id(
     ("method", "path", "body", "status", "kind"),
     [
         ("GET", "/nowhere", "", 404, "not-found"),
+        ("GET", "/api/v1/locks/", "", 404, "not-found"),
+        ("POST", "/api/v1/locks/r", "", 405, "method-not-allowed"),
         ("DELETE", "/api/v1/locks/acquire", "", 405, "method-not-allowed"),
         ("POST", "/api/v1/locks/acquire", "x" * 300_000, 413, "too-large"),
         ("POST", "/api/v1/locks/acquire", "{", 400, "bad-request"),
@@ -331,6 +333,32 @@ async def test_a_body_behind_its_answer_is_no_new_request(
 
     assert answer.startswith(b"HTTP/1.1 200 ")
     assert server.node.meter.http_refused["slow"] == 0
+
+
+async def test_a_client_that_expects_100_continue_is_told_to_send_its_body(server: Server) -> None:
+    reader, writer = await asyncio.open_connection("127.0.0.1", server._port)
+    writer.write(
+        b"POST /api/v1/locks/renew HTTP/1.1\r\nhost: x\r\nexpect: 100-Continue\r\n"
+        b"content-type: application/json\r\ncontent-length: 19\r\n\r\n"
+    )
+    async with asyncio.timeout(20):
+        interim = await reader.readuntil(b"\r\n\r\n")
+        writer.write(b'{"resourceId": "r"}')
+        answer = await reader.readuntil(b"}\n")
+    writer.close()
+
+    assert interim == b"HTTP/1.1 100 Continue\r\n\r\n"
+    assert b"lockToken: this field is required" in answer
+    assert (await server.ask("GET", "/healthz", expect="more"))[0] == 417
+
+
+async def test_a_stopping_node_takes_no_request(server: Server) -> None:
+    """Not on a connection that it has already admitted either, so the node is not even asked."""
+    server.node.stopping = True
+
+    status, _, problem = await server.ask("POST", "/api/v1/locks/acquire", ACQUIRE)
+
+    assert (status, problem["outcome"]) == (503, "not_taken")
 
 
 async def test_an_id_that_may_not_stand_in_a_log_is_replaced(server: Server) -> None:
