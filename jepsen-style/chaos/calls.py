@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Protocol
 
 from chaos.history import Recorder, deadline_ns
@@ -22,6 +22,8 @@ from raftlock.client import (
     RaftlockError,
     Unavailable,
 )
+from raftlock.client.terms import Terms
+from raftlock_wire.status import Status
 
 _LIMITS = {"exclusive": 1, "shared": 0}
 
@@ -30,10 +32,20 @@ class CountingClient(AsyncClient):
     """Counts the keys under which it asks: an acquire takes a new one when it has lost its session, or an offer."""
 
     keys = 0
+    enters = False
+    """Whether `acquire` enters on an offer too (P8), so that workloads without blocks test that."""
+    status = Status.OK
+    """The status of the last query. `check` returns False for an offer, as for a grant that is over."""
 
-    async def _acquire_once(self, *arguments: Any, **options: Any) -> AcquireResult:
+    async def _acquire_once(self, asked: Terms, *arguments: Any, **options: Any) -> AcquireResult:
         self.keys += 1
-        return await super()._acquire_once(*arguments, **options)
+        asked = asked._replace(in_block=asked.in_block or self.enters)
+        return await super()._acquire_once(asked, *arguments, **options)
+
+    async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
+        answer = await super()._request(build)
+        self.status = Status(answer[1])
+        return answer
 
 
 class Held(Protocol):
@@ -168,7 +180,7 @@ class Calls:
 
     def _granted(self, client: CountingClient, lock: Lock) -> None:
         value = {"status": "OK", "token": lock.token, "deadline_ns": deadline_ns(lock)}
-        self.end("acquire", "ok", value | {"keys": client.keys})
+        self.end("acquire", "ok", value | {"keys": client.keys, "offer": lock.handle.offer})
 
     def _refused(self, client: CountingClient, refusal: AcquireResult | NotAcquired) -> None:
         token = refusal.token if isinstance(refusal, NotAcquired) else refusal.holder_token
@@ -205,7 +217,7 @@ class Calls:
 
     # the others
 
-    async def check(self, client: AsyncClient, resource: str, token: int) -> None:
+    async def check(self, client: CountingClient, resource: str, token: int) -> None:
         """Ask whether a token holds a name."""
         self.begin("check", {"resource": resource, "token": token})
         try:
@@ -213,8 +225,7 @@ class Calls:
         except RaftlockError as error:
             self.failed("check", error)
             return
-        status = {"status": "OK"} if current else {"status": "NOT_HELD"}
-        self.end("check", "ok" if current else "fail", status)
+        self.end("check", "ok" if current else "fail", {"status": client.status.name})
 
     async def change_ttl(self, lock: Lock, ttl: float) -> None:
         """Change a lock's TTL. Raise LockLost."""

@@ -66,7 +66,9 @@ def all_checks(
     records = Records(ops, merged(sorted(folder.glob("notes-*.jsonl"))), folder)
     found = {name: judge(records) for name, judge in WORKLOADS.items()}
     held = Tried("locks held", len(grants(ops)), ACQUIRES_MIN)
-    tried = [held, *(t for one in found.values() for t in one.tried), Tried("faults", faults, 1)]
+    entered = Tried("entered on an offer", sum(bool(op.told.get("offer")) for op in grants(ops)), 1)
+    of_workloads = (t for one in found.values() for t in one.tried)
+    tried = [held, entered, *of_workloads, Tried("faults", faults, 1)]
     checks = [
         Check(
             "linearizable",
@@ -74,7 +76,7 @@ def all_checks(
             f"{report.configurations} configurations searched",
             report.problems,
         ),
-        Check("no two holders", str(held), no_two_believe(ops)),
+        Check("no two holders", f"{held}, {entered}", no_two_believe(ops)),
         *(Check(name, ", ".join(map(str, one.tried)), one.problems) for name, one in found.items()),
         Check("nodes", "no crash, no traceback, no start on corrupted files", node_problems),
         Check("service afterwards", "every lock can be acquired after the faults end", afterwards),

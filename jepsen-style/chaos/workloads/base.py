@@ -126,6 +126,7 @@ class Workload(Actor):
             client = CountingClient(
                 self.endpoints, session_ttl=self.rng.choice([2, 4]), owner=self.process
             )
+            client.enters = self.rng.random() < 0.7
             client.start()
             async for _ in self.rounds():
                 await self.once(client)
