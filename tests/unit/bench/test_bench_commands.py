@@ -50,6 +50,8 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
         ("against --env AUDIT", 2, "'AUDIT' is not NAME=VALUE"),
         ("primitives --parts costs,speed", 2, "'speed' is not one of costs, watchers"),
         ("primitives --holders 200000", 2, "--holders must be from 1 to 199,000"),
+        ("interfaces --rows http,speed", 2, "'speed' matches no row or group"),
+        ("interfaces --size 10", 2, "--size must be from 1,000 to 1,000,000"),
         ("plot no-such.json", 1, "no-such.json: No such file"),
         (f"plot {ROOT}/bench/results/scale.json", 1, "not the --json output of compare or"),
     ],
