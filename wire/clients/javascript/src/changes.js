@@ -46,9 +46,12 @@ export function parseCursor(text) {
   return [match[1], index, position];
 }
 
-/** @param {Record<string, any>} change @param {string | null} cursor @returns {GrantChange} */
-function publicChange(change, cursor) {
-  const { kind, token, owner, metadata, weight, offer } = change;
+/**
+ * @param {Record<string, any>} change @param {string | null} cursor
+ * @param {GrantChange["kind"]} kind @returns {GrantChange}
+ */
+function publicChange(change, cursor, kind = change.kind) {
+  const { token, owner, metadata, weight, offer } = change;
   return {
     kind,
     name: change.resource,
@@ -102,7 +105,7 @@ export class ChangeReader {
     for (const change of changes) {
       const key = `${change.token}:${change.resource}`;
       if (change.kind === "ended") holders.delete(key);
-      else holders.set(key, publicChange({ ...change, kind: "holder" }, null));
+      else holders.set(key, publicChange(change, null, "holder"));
     }
     if (!event.synced) return [];
     this.#holders = undefined;

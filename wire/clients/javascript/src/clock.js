@@ -24,15 +24,23 @@ export const margin = (ttl) => ttl / 100 + 5;
  */
 export const renewalAt = (deadline, ttl) => deadline + margin(ttl) - ttl + ttl / 3;
 
+let lastUptime = { wall: Number.NaN, ms: Number.NaN };
+
 /**
+ * On Linux each reading opens a file in /proc, so one serves until the wall clock changes: for a
+ * millisecond at most, and never across a suspend, which moves the wall clock too.
+ *
  * @returns {number} milliseconds since the machine started, asleep or not; NaN where nobody says so
  */
 function uptimeMs() {
+  const wall = Date.now();
+  if (wall === lastUptime.wall) return lastUptime.ms;
   try {
-    return os.uptime() * 1_000;
+    lastUptime = { wall, ms: os.uptime() * 1_000 };
   } catch {
-    return Number.NaN;
+    lastUptime = { wall, ms: Number.NaN };
   }
+  return lastUptime.ms;
 }
 
 /**

@@ -182,10 +182,11 @@ export class Cluster {
     };
     const inTime = (/** @type {Promise<any>} */ promise) =>
       this.clock.within(promise, until - this.clock.now(), this.closing.signal, ...signals);
-    const connection = await inTime(this.#connected());
+    const connection = this.current ?? (await inTime(this.#connected()));
     if (!connection) return none;
     if (session) {
-      const attached = await inTime(this.#attach(connection, session));
+      const known = this.#attach(connection, session);
+      const attached = known instanceof Promise ? await inTime(known) : known;
       // Of an attach that failed for good the request is told that there is no session: rules R9,
       // L11.
       if (attached?.status === Status.SESSION_EXPIRED || attached?.status === Status.FORBIDDEN) {
@@ -196,10 +197,13 @@ export class Cluster {
     }
     if (connection.closed || signals.some((signal) => signal.aborted)) return none;
     const sent = this.clock.now();
-    const answer = await inTime(this.#request(connection, op, fields));
+    const request = this.#request(connection, op, fields);
+    // A request ends by itself after ANSWER_MS, and when the client closes.
+    const left = until - sent > ANSWER_MS ? Number.POSITIVE_INFINITY : until - sent;
+    const answer = await this.clock.within(request, left, ...signals);
     if (session && isUnattached(answer)) connection.attached.delete(session.id);
     if (answer && op === Op.OPEN_SESSION && answer.status === Status.OK) {
-      connection.attached.set(answer.session, Promise.resolve(answer));
+      connection.attached.set(answer.session, answer);
     }
     return { answer, last: answer, sent, attempts: 1, connection };
   }
@@ -229,14 +233,15 @@ export class Cluster {
   /**
    * @param {Connection} connection
    * @param {Attachable} session
-   * @returns {Promise<Answer | undefined>}
+   * @returns {Answer | Promise<Answer | undefined>}
    */
   #attach(connection, session) {
     const known = connection.attached.get(session.id);
     if (known) return known;
     const fields = [session.id, session.nonce];
     const attach = this.#request(connection, Op.ATTACH, fields).then((answer) => {
-      if (answer?.status !== Status.OK) connection.attached.delete(session.id);
+      if (answer?.status === Status.OK) connection.attached.set(session.id, answer);
+      else connection.attached.delete(session.id);
       return answer;
     });
     connection.attached.set(session.id, attach);
@@ -245,7 +250,6 @@ export class Cluster {
 
   /** @returns {Promise<Connection | undefined>} undefined once the client is closed */
   #connected() {
-    if (this.current) return Promise.resolve(this.current);
     this.connecting ??= this.#connect().finally(() => {
       this.connecting = undefined;
     });

@@ -40,7 +40,7 @@ export class Connection {
     /**
      * Sessions attached here, or on their way to it.
      *
-     * @type {Map<number, Promise<Answer | undefined>>}
+     * @type {Map<number, Answer | Promise<Answer | undefined>>}
      */
     this.attached = new Map();
     /** @type {Map<number, Waiting>} */
@@ -99,9 +99,13 @@ export class Connection {
     checkRequest(request);
     if (this.closed || this.waiting.size >= this.requestsMax) return undefined;
     this.lastId = id;
-    const answered = new Promise((resolve) => this.waiting.set(id, { op, resolve }));
-    if (this.outbox.push(request) === 1) queueMicrotask(() => this.#flush());
-    const answer = await this.clock.within(answered, ms);
+    /** @type {PromiseWithResolvers<Answer | undefined>} */
+    const { promise: answered, resolve } = Promise.withResolvers();
+    this.waiting.set(id, { op, resolve });
+    if (this.outbox.push(request) === 1) setImmediate(() => this.#flush());
+    const cancel = this.clock.after(ms, () => resolve(undefined));
+    const answer = await answered;
+    cancel();
     this.waiting.delete(id);
     return answer;
   }

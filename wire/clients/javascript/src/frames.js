@@ -1,6 +1,6 @@
 /** Frames: a length and a payload, in both directions, and what the messages in them are called. */
 
-import { encode } from "@msgpack/msgpack";
+import { Encoder } from "@msgpack/msgpack";
 import { decode } from "./decode.js";
 import { ProtocolError } from "./errors.js";
 import {
@@ -19,6 +19,9 @@ import {
  * @typedef {{status: number, final: boolean, [field: string]: any}} Answer
  * @typedef {{code: number, [field: string]: any}} ServerEvent
  */
+
+/** One for all requests, because each has a buffer of its own. */
+const encoder = new Encoder();
 
 /** @param {number} count */
 function arrayHead(count) {
@@ -45,7 +48,7 @@ export function encodeFrames(requests) {
     size = 0;
   };
   for (const request of requests) {
-    const part = encode(request);
+    const part = encoder.encode(request);
     // 3 bytes are the longest head of an array of so many messages.
     const full =
       parts.length === Limits.FRAME_MESSAGES_MAX || 3 + size + part.length > Limits.FRAME_SIZE_MAX;
@@ -144,17 +147,19 @@ const each = (read, what) => (values) => listed(values, what).map(read);
 const namedInfo = one(INFO_FIELDS, "an info");
 const namedForcing = one(FORCING_FIELDS, "a forcing");
 
-/** How to read the elements that have elements of their own. @type {Record<string, (values: any) => unknown>} */
-const NESTED = {
-  info: (info) => (info === null ? null : namedInfo(info)),
-  infos: each(namedInfo, "infos"),
-  items: each(namedItem, "items"),
-  nodes: each((node) => listed(node, "a node"), "nodes"),
-  forcing: namedForcing,
-  forcings: each(namedForcing, "forcings"),
-  cycle: each(one(STEP_FIELDS, "a step"), "cycle"),
-  changes: each(one(CHANGE_FIELDS, "a change"), "changes"),
-};
+/** How to read the elements that have elements of their own. @type {Map<string, (values: any) => unknown>} */
+const NESTED = new Map(
+  Object.entries({
+    info: (/** @type {unknown} */ info) => (info === null ? null : namedInfo(info)),
+    infos: each(namedInfo, "infos"),
+    items: each(namedItem, "items"),
+    nodes: each((node) => listed(node, "a node"), "nodes"),
+    forcing: namedForcing,
+    forcings: each(namedForcing, "forcings"),
+    cycle: each(one(STEP_FIELDS, "a step"), "cycle"),
+    changes: each(one(CHANGE_FIELDS, "a change"), "changes"),
+  }),
+);
 
 /**
  * Name elements. Those that this client does not know are left out.
@@ -165,17 +170,19 @@ const NESTED = {
  * @returns {Record<string, any>}
  */
 function named(names, values, what) {
+  /** @type {Record<string, any>} */
+  const record = {};
   const { length } = listed(values, what);
   if (length < names.length && !OPTIONAL_FIELDS.has(names[length])) {
     throw new ProtocolError(
       `${what} has ${values.length} fields, not ${names.length} (${names.join(", ")})`,
     );
   }
-  return Object.fromEntries(
-    names
-      .slice(0, length)
-      .map((name, index) => [name, NESTED[name] ? NESTED[name](values[index]) : values[index]]),
-  );
+  for (let index = 0; index < length && index < names.length; index += 1) {
+    const nested = NESTED.get(names[index]);
+    record[names[index]] = nested ? nested(values[index]) : values[index];
+  }
+  return record;
 }
 
 /**

@@ -16,7 +16,7 @@ import { Op, Status } from "./protocol.js";
  */
 export async function bringDown(cluster, lease, ttl, holdUntil) {
   const { clock } = cluster;
-  const { signal } = lease.ending;
+  const { signal } = lease;
   let pauses = new Backoff(cluster.random);
   let least = 0;
   while (lease.ttl > ttl) {
@@ -45,7 +45,7 @@ export async function bringDown(cluster, lease, ttl, holdUntil) {
  */
 async function learnWhoEnds(cluster, lease) {
   lease.freeze();
-  const how = { until: lease.deadline, signals: [lease.ending.signal] };
+  const how = { until: lease.deadline, signals: [lease.signal] };
   const { answer, sent } = await cluster.ask(Op.RENEW, [[[lease.name, lease.token]]], how);
   lease.renewed(answer?.items?.[0], sent);
 }

@@ -11,6 +11,10 @@ import { Status } from "./protocol.js";
 /** @typedef {"held" | "released" | "lost"} LeaseState */
 
 export class Lease {
+  /** Made when it is first asked for: its reason costs a stack trace. @type {AbortController | undefined} */
+  #ending;
+  #why = "";
+
   /**
    * @param {object} grant
    * @param {import("./clock.js").Clock} grant.clock
@@ -42,7 +46,6 @@ export class Lease {
     this.takeUp = offer ? Promise.withResolvers() : undefined;
     /** @type {import("./errors.js").Forcing | undefined} */
     this.forcing = undefined;
-    this.ending = new AbortController();
     this.ownDeadline = deadline;
     /** @type {import("./session.js").Session | null} */
     this.session = ttl === 0 ? session : null;
@@ -57,6 +60,15 @@ export class Lease {
 
   get deadline() {
     return this.session ? Math.min(this.session.alive, this.ownDeadline) : this.ownDeadline;
+  }
+
+  /** Aborts with LockLost when it is lost or released. @returns {AbortSignal} */
+  get signal() {
+    if (!this.#ending) {
+      this.#ending = new AbortController();
+      if (this.state !== "held") this.#abort();
+    }
+    return this.#ending.signal;
   }
 
   /** Whether it may be believed in now. The clock decides, not a timer that may come late. */
@@ -153,8 +165,13 @@ export class Lease {
     this.cancelWatch();
     this.takeUp?.resolve();
     this.session?.leases.delete(this.token);
-    this.ending.abort(new LockLost(this.name, this.token, why, this.forcing));
+    this.#why = why;
+    this.#abort();
     this.onEnd(this);
+  }
+
+  #abort() {
+    this.#ending?.abort(new LockLost(this.name, this.token, this.#why, this.forcing));
   }
 
   /** Rule L8: count on no more than a shorter TTL from the moment it is sent. @param {number} ttl */

@@ -48,7 +48,7 @@ export class Lock {
    * @returns {AbortSignal}
    */
   get signal() {
-    return this.lease.ending.signal;
+    return this.lease.signal;
   }
 
   /**

@@ -156,7 +156,7 @@ export async function* list(client, options) {
     do {
       const fields = [by, what, cursor, pageSize, stale];
       const answer = await ask(client, Op.LIST, fields, { what: filter, limit: "pageSize" });
-      for (const info of answer.infos) yield publicInfo({ ...implied, ...info });
+      for (const info of answer.infos) yield publicInfo(Object.assign(info, implied));
       ({ cursor } = answer);
     } while (cursor !== "");
   };

@@ -378,3 +378,15 @@ test("a frozen node at the first address of a name does not hide the next", asyn
 
   assert.equal(await client.get("x"), null);
 });
+
+ruled("the requests of separate callbacks in one turn share a write", async (it) => {
+  const { node, clock, client } = it;
+  await settled(clock, client.get("x"));
+  let writes = 0;
+  for (const socket of node.sockets) socket.on("data", () => (writes += 1));
+  const calls = ["x", "y"].map(
+    (name) => new Promise((go) => setImmediate(() => go(client.get(name)))),
+  );
+
+  assert.deepEqual([await Promise.all(calls), writes], [[null, null], 1]);
+});

@@ -5,6 +5,7 @@
 
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
+import os from "node:os";
 import { duplexPair } from "node:stream";
 import { test } from "node:test";
 import { Clock } from "../src/clock.js";
@@ -734,6 +735,21 @@ test("the clock goes on while the machine sleeps", () => {
 
   assert.ok(elapsed >= 60_001 && elapsed < 60_050, String(elapsed));
   assert.equal(clock.now() - before, elapsed + 10);
+});
+
+test("the uptime is read again as soon as the wall clock has moved, either way", (t) => {
+  let [wall, seconds] = [1_000_000, 90.01];
+  t.mock.method(Date, "now", () => wall);
+  const { mock } = t.mock.method(os, "uptime", () => seconds);
+  const clock = new Clock({ monotonic: () => 0 });
+
+  assert.deepEqual([clock.now(), clock.now(), mock.callCount()], [0, 0, 1]);
+  for (const moved of [60_000, -1]) {
+    const before = clock.now();
+    wall += moved;
+    seconds += 60;
+    assert.ok(clock.now() - before >= 60_000);
+  }
 });
 
 test("an uptime in whole seconds, as on macOS, does not make the clock jump", () => {
