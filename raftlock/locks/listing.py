@@ -35,7 +35,7 @@ type Rows = Iterator[tuple[str, Found | None]]
 def get(state: State, resource: str) -> LockInfo | None:
     """Return the oldest holder of a resource."""
     grant = state.lookup(resource)
-    return None if grant is None else _lock_info(state, grant, resource)
+    return None if grant is None else _info(state, grant, resource)
 
 
 def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
@@ -85,9 +85,9 @@ def _cut(state: State, rows: Rows, limit: int) -> tuple[list[Found], str]:
     return page, ""
 
 
-def _info[Info: LockInfo](
-    state: State, of: Grant | Waiter, resource: str, record: type[Info]
-) -> Info:
+def _info(
+    state: State, of: Grant | Waiter, resource: str, record: type[LockInfo] = LockInfo
+) -> LockInfo:
     if isinstance(of, Grant):
         shown, token, rev, since_us = of.state, of.token, of.rev, of.granted_wall_us
     else:
@@ -110,12 +110,9 @@ def _info[Info: LockInfo](
     )
 
 
-def _lock_info(state: State, of: Grant | Waiter, resource: str) -> LockInfo:
-    return _info(state, of, resource, LockInfo)
-
-
 def _claim_info(state: State, of: Grant | Waiter, resource: str) -> ClaimInfo:
     info = _info(state, of, resource, ClaimInfo)
+    assert isinstance(info, ClaimInfo)
     claims = of.claims
     claim = claims[0] if len(claims) == 1 else claim_on(resource, of)
     assert claim is not None
@@ -232,8 +229,8 @@ def _waiting_by_owner(state: State, owner: str, cursor: str) -> Rows:
 
 
 _LISTS: dict[int, tuple[Callable[[State, str, str], Rows], Callable[..., LockInfo]]] = {
-    ListBy.PREFIX: (_oldest_holders, _lock_info),
-    ListBy.OWNER: (_held_by_owner, _lock_info),
+    ListBy.PREFIX: (_oldest_holders, _info),
+    ListBy.OWNER: (_held_by_owner, _info),
     ListBy.HOLDERS_BY_PREFIX: (_all_holders, _claim_info),
     ListBy.HOLDERS_BY_OWNER: (_held_by_owner, _claim_info),
     ListBy.WAITERS_BY_OWNER: (_waiting_by_owner, _claim_info),
@@ -258,7 +255,7 @@ def _session_page(
             resource = session.locks.get(token) or session.detached.get(token)
             grant = state.lookup(resource, token) if resource else None
             if grant is not None and grant.token == token:
-                found.append(_lock_info(state, grant, grant.resource))
+                found.append(_info(state, grant, grant.resource))
             if len(found) >= limit:
                 return found, f"t{token}"
         if len(tokens) == PAGE_STEPS_MAX:
@@ -266,7 +263,7 @@ def _session_page(
         after = -1
     for slot in sorted(session.waiting):
         if slot > after:
-            found.append(_lock_info(state, session.waiter(slot), session.waiting[slot]))
+            found.append(_info(state, session.waiter(slot), session.waiting[slot]))
             if len(found) >= limit:
                 return found, f"s{slot}"
     return found, ""
