@@ -13,9 +13,10 @@ from raftlock.client.core.handles import HandleState
 from raftlock.client.errors import ClientClosed, Forcing, LockLost, RaftlockError
 from raftlock.client.lock import Lock
 from raftlock.client.terms import Claim
+from raftlock.client.threads.callbacks import Callbacks
 from raftlock.client.threads.engine import Engine
 from raftlock.client.threads.latch import Latch
-from raftlock.client.threads.loop_thread import Callbacks, can_wait
+from raftlock.client.threads.loop_thread import can_wait
 from raftlock.transport.threads import unpatched
 
 

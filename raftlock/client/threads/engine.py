@@ -11,7 +11,8 @@ from typing import Any
 
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, AsyncClient, renews_locks
 from raftlock.client.errors import ClientClosed
-from raftlock.client.threads.loop_thread import Callbacks, LoopThread
+from raftlock.client.threads.callbacks import Callbacks
+from raftlock.client.threads.loop_thread import LoopThread
 from raftlock.transport.resolver import THREAD_NAME as RESOLVER_THREAD_NAME
 from raftlock.transport.threads import gevent_patched
 

@@ -49,7 +49,11 @@ class Latch(threading.Event):
         if not self._over:
             self._over = True
             for mine in self._waiting.copy():
-                mine.release()
+                # Two threads may set it at the same moment.
+                try:  # noqa: SIM105 - `suppress` would double the cost of waking a thread
+                    mine.release()
+                except RuntimeError:
+                    pass
 
     def clear(self) -> None:
         """Raise RuntimeError: a latch cannot be cleared."""

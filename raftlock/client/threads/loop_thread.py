@@ -1,4 +1,4 @@
-"""An event loop on a background thread, blocking calls into it, and a thread for callbacks."""
+"""An event loop on a background thread, and blocking calls into it."""
 
 import asyncio
 import contextlib
@@ -8,10 +8,11 @@ import selectors
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from raftlock.client.errors import ClientClosed
+from raftlock.client.threads.calls import Call, relay
 from raftlock.client.threads.latch import Latch
 from raftlock.transport.threads import gevent_patched, start_thread, unpatched
 
@@ -38,53 +39,6 @@ def can_wait() -> bool:
     return True
 
 
-class _Call[Value]:
-    """A coroutine that another thread waits for. Until `done` is set, only the loop touches it."""
-
-    __slots__ = ("_left", "_task", "_unwanted", "_work", "done", "error", "value")
-
-    def __init__(
-        self,
-        work: Callable[[], Coroutine[Any, Any, Value]],
-        unwanted: Callable[[Value], None] | None,
-    ) -> None:
-        self._work = work
-        self._unwanted = unwanted
-        self._task: asyncio.Task[None] | None = None
-        self._left = False
-        self.done = Latch()
-        self.error: Exception | None = None
-        self.value: Value | None = None
-
-    def begin(self) -> None:
-        """Run the coroutine up to its first wait, so that the calls of one wake-up share a frame."""
-        self._task = asyncio.Task(self._run(), loop=asyncio.get_running_loop(), eager_start=True)
-
-    def leave(self) -> None:
-        """Handle an interrupted wait: cancel the coroutine, or pass its result to `unwanted`."""
-        self._left = True
-        if self.done.is_set():
-            self._discard_result()
-        elif self._task is not None:
-            self._task.cancel()
-
-    async def _run(self) -> None:
-        try:
-            self.value = await self._work()
-        except asyncio.CancelledError:
-            self.error = ClientClosed("the client was closed during the call")
-        except Exception as error:  # noqa: BLE001 - the waiting thread raises it
-            self.error = error
-        self.done.set()
-        if self._left:
-            self._discard_result()
-
-    def _discard_result(self) -> None:
-        if self._unwanted is not None and self.error is None:
-            assert self.value is not None
-            self._unwanted(self.value)
-
-
 class LoopThread:
     """An event loop that runs in a daemon thread until stopped, and is called from other threads."""
 
@@ -97,7 +51,9 @@ class LoopThread:
         self._loop = self._new_loop()
         self._posted: deque[Callable[[], None]] = deque()
         self._woken = False
-        """Whether `_run_posted` is scheduled, or a thread is about to schedule it."""
+        """Whether `_run_posted` will run without another wake-up."""
+        self._finished: list[Call[Any]] = []
+        """The calls that have an outcome, and whose threads are yet to be woken."""
         self._context = contextvars.Context()
         self._thread = start_thread(self._main, name)
 
@@ -123,6 +79,8 @@ class LoopThread:
             if tasks:
                 self._loop.run_until_complete(asyncio.wait(tasks))
         finally:
+            for call in self._finished:
+                call.done.set()
             # Unregister first, so that a forked child never calls `disown` on a closed loop.
             self._on_end()
             self._loop.close()
@@ -150,7 +108,7 @@ class LoopThread:
             raise RuntimeError(
                 "this blocking call cannot be made from the client's own thread or from gevent's hub"
             )
-        call = _Call(work, unwanted)
+        call = Call(work, unwanted, self._call_ended)
         waited = False
         try:
             # Inside the try: a signal handler can raise after the coroutine has been scheduled.
@@ -159,13 +117,26 @@ class LoopThread:
                 if not self._alive and not call.done.is_set():
                     raise ClientClosed("the client is closed")
                 self._remind()
+            if call.wake_next is not None:
+                call.wake_next()
             waited = True
         finally:
             if not waited and self._alive:
                 self.post(call.leave)
-        if call.error is not None:
-            raise call.error
-        return call.value  # type: ignore[return-value]
+        return call.outcome()
+
+    def _call_ended(self, call: Call[Any]) -> None:
+        if not self._finished:
+            self._loop.call_soon(self._wake_callers, context=self._context)
+        self._finished.append(call)
+
+    def _wake_callers(self) -> None:
+        calls, self._finished = self._finished, []
+        self._woken = True
+        try:
+            relay(calls)
+        finally:
+            self._run_posted()
 
     def post(self, function: Callable[[], None]) -> None:
         """Schedule a function on the loop. Raise ClientClosed if the loop is closed."""
@@ -240,62 +211,3 @@ class LoopThread:
         for number in file_numbers:
             os.dup2(null, number, inheritable=False)
         os.close(null)
-
-
-class Callbacks:
-    """Runs callbacks in order, on a thread that exists only while there are some to run.
-
-    A callback that blocked on the loop would delay the renewals and deadlines of every lock. Under
-    gevent, a greenlet of the main thread is used instead, so that callbacks can act on other
-    greenlets.
-    """
-
-    def __init__(self) -> None:
-        self.muted = False
-        """Whether to drop callbacks instead of running them."""
-        self._spawn: Callable[[Callable[[], None]], object] | None = None
-        if gevent_patched():
-            from raftlock.client.threads import greenlets
-
-            self._spawn = greenlets.spawner()
-        self._mutex = unpatched("_thread", "allocate_lock")()
-        self._waiting: deque[Callable[[], None]] = deque()
-        self._running = False
-
-    def call(self, functions: Iterable[Callable[[], None]]) -> None:
-        """Queue callbacks. If no thread can start, raise RuntimeError and keep them queued."""
-        if self.muted:
-            return
-        with self._mutex:
-            self._waiting.extend(functions)
-            if self._running or not self._waiting:
-                return
-            self._running = True
-        self._start()
-
-    def _start(self) -> None:
-        try:
-            if self._spawn is None:
-                start_thread(self._drain, "raftlock-callbacks")
-            else:
-                self._spawn(self._drain)
-        except RuntimeError:
-            with self._mutex:
-                self._running = False
-            raise
-
-    def _drain(self) -> None:
-        while True:
-            with self._mutex:
-                if not self._waiting:
-                    self._running = False
-                    return
-                function = self._waiting.popleft()
-            returned = False
-            try:
-                function()
-                returned = True
-            finally:
-                if not returned:
-                    # threading.excepthook reports the exception. A new thread runs the rest.
-                    self._start()

@@ -22,8 +22,8 @@ from raftlock.client import (
     Unavailable,
 )
 from raftlock.client.clock import client_now_us
+from raftlock.client.threads.callbacks import Callbacks
 from raftlock.client.threads.latch import Latch
-from raftlock.client.threads.loop_thread import Callbacks
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
