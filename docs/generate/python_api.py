@@ -16,7 +16,7 @@ from typing import Any
 
 from docs.generate import table
 from raftlock import client
-from raftlock.client.terms import terms
+from raftlock.client.locking.terms import terms
 
 WIDTH = 100
 INTERNAL = "Internal:"

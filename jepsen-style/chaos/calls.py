@@ -22,7 +22,7 @@ from raftlock.client import (
     RaftlockError,
     Unavailable,
 )
-from raftlock.client.terms import Terms
+from raftlock.client.locking.terms import Terms
 from raftlock_wire.status import Status
 
 _LIMITS = {"exclusive": 1, "shared": 0}

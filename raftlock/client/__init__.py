@@ -26,15 +26,15 @@ if TYPE_CHECKING:
         Unavailable,
     )
     from raftlock.client.guard import FencingGuard, StaleToken
-    from raftlock.client.lock import Lock
+    from raftlock.client.locking.lock import Lock
+    from raftlock.client.locking.terms import Claim
     from raftlock.client.observe.election import Election, Term
     from raftlock.client.observe.sync_election import SyncElection, SyncTerm
     from raftlock.client.observe.sync_watch import SyncWatch
     from raftlock.client.observe.watch import Watch
     from raftlock.client.records import AuditPage, AuditQuestion, RecordsMissing
-    from raftlock.client.sync_client import Client
-    from raftlock.client.sync_lock import SyncLock
-    from raftlock.client.terms import Claim
+    from raftlock.client.sync.client import Client
+    from raftlock.client.sync.lock import SyncLock
     from raftlock.client.values import (
         Description,
         LockDetails,
@@ -52,15 +52,15 @@ _EXPORTS = {
         OutcomeUnknown Overloaded QuotaExceeded RaftlockError Refused TooManyRequests
         Unauthenticated Unavailable""",
     "guard": "FencingGuard StaleToken",
-    "lock": "Lock",
+    "locking.lock": "Lock",
+    "locking.terms": "Claim",
     "observe.election": "Election Term",
     "observe.sync_election": "SyncElection SyncTerm",
     "observe.sync_watch": "SyncWatch",
     "observe.watch": "Watch",
     "records": "AuditPage AuditQuestion RecordsMissing",
-    "sync_client": "Client",
-    "sync_lock": "SyncLock",
-    "terms": "Claim",
+    "sync.client": "Client",
+    "sync.lock": "SyncLock",
     "values": "Description LockDetails LockInfo MemberInfo Members NodeStatus",
 }
 """The names of each module. It is imported on first use, so that a program pays only for what it uses."""

@@ -14,9 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
 
 from raftlock.client import arguments
-from raftlock.client.acquiring import Acquiring
 from raftlock.client.arguments import Seconds, Tls
-from raftlock.client.blocks import Holding
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
@@ -29,13 +27,15 @@ from raftlock.client.errors import (
     RaftlockError,
     refusal,
 )
-from raftlock.client.lock import Lock, Reentry
-from raftlock.client.nesting import Caller, Nesting, current_caller
+from raftlock.client.locking.acquiring import Acquiring
+from raftlock.client.locking.blocks import Holding
+from raftlock.client.locking.lock import Lock, Reentry
+from raftlock.client.locking.nesting import Caller, Nesting, current_caller
+from raftlock.client.locking.terms import Names, Options, Terms, terms
 from raftlock.client.net.connection import fetch_status
+from raftlock.client.net.pending_calls import PendingCall, PendingCalls
 from raftlock.client.net.reconnect import Link
 from raftlock.client.owners import default_owner
-from raftlock.client.pending_calls import PendingCall, PendingCalls
-from raftlock.client.terms import Names, Options, Terms, terms
 from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock_wire import limits
 from raftlock_wire.messages import Op

@@ -6,7 +6,7 @@ from typing import Any
 
 from raftlock.client.errors import Forcing
 from raftlock.client.frozen import builder
-from raftlock.client.terms import Claim, claim_of
+from raftlock.client.locking.terms import Claim, claim_of
 from raftlock_wire.messages import GrantState
 
 

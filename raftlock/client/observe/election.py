@@ -6,11 +6,11 @@ from typing import Protocol, Unpack
 
 from raftlock.client import arguments
 from raftlock.client.arguments import Seconds
-from raftlock.client.blocks import Holding
 from raftlock.client.core.changes import VALUE_KEY, Leader, LeaderTracker, leader_of
-from raftlock.client.lock import Lock
+from raftlock.client.locking.blocks import Holding
+from raftlock.client.locking.lock import Lock
+from raftlock.client.locking.terms import Options
 from raftlock.client.observe.watch import Watch
-from raftlock.client.terms import Options
 from raftlock.client.values import Description
 
 VALUE_SIZE_MAX = 1_000

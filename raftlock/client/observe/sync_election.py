@@ -7,11 +7,11 @@ from typing import Protocol, Unpack
 from raftlock.client import arguments
 from raftlock.client.arguments import Seconds
 from raftlock.client.core.changes import Leader, LeaderTracker
+from raftlock.client.locking.terms import Options
 from raftlock.client.observe.election import leader_in, value_metadata
 from raftlock.client.observe.sync_watch import SyncWatch
-from raftlock.client.sync_blocks import SyncHolding
-from raftlock.client.sync_lock import SyncLock
-from raftlock.client.terms import Options
+from raftlock.client.sync.blocks import SyncHolding
+from raftlock.client.sync.lock import SyncLock
 from raftlock.client.values import Description
 
 

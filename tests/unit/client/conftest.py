@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from raftlock.client import acquiring, async_client, lock
+from raftlock.client import async_client
+from raftlock.client.locking import acquiring, lock
 from raftlock.client.net import reconnect as link
 
 

@@ -136,7 +136,7 @@ def test_release_token_ends_a_minimum_hold(lock_service):
 
 async def test_an_endless_wait_outlasts_the_protocols_limit(client, monkeypatch):
     holder = await client.acquire("r")
-    monkeypatch.setattr("raftlock.client.acquiring.limits", SimpleNamespace(WAIT_MS_MAX=20))
+    monkeypatch.setattr("raftlock.client.locking.acquiring.limits", SimpleNamespace(WAIT_MS_MAX=20))
     waiting = await queued(client, "r", 1, wait=math.inf)
     joined = set()
     while len(joined) < 3:

@@ -132,7 +132,7 @@ def test_the_clock_decides_when_the_clients_thread_is_stuck(
             hangs.wait(60)
             told.append(lock.held)
             later_us = client_now_us() + 30_000_000
-            monkeypatch.setattr("raftlock.client.lock.client_now_us", lambda: later_us)
+            monkeypatch.setattr("raftlock.client.locking.lock.client_now_us", lambda: later_us)
             told.extend([lock.held, lock.lost.is_set()])
 
     threads: list[threading.Thread] = []

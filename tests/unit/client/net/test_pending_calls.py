@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from raftlock.client import AsyncClient
-from raftlock.client.pending_calls import PendingCall, PendingCalls
+from raftlock.client.net.pending_calls import PendingCall, PendingCalls
 from raftlock_wire.messages import Op
 from tests.unit.client.fake_node import FakeNode
 from tests.unit.replica.simulated import run

@@ -6,10 +6,10 @@ import threading
 from collections.abc import Callable
 from types import TracebackType
 
-from raftlock.client.blocks import IN_USE, is_async, name_of
 from raftlock.client.core.results import AcquireResult, not_acquired
-from raftlock.client.sync_lock import SyncLock
-from raftlock.client.terms import Terms
+from raftlock.client.locking.blocks import IN_USE, is_async, name_of
+from raftlock.client.locking.terms import Terms
+from raftlock.client.sync.lock import SyncLock
 
 type Take = Callable[[Terms, type[SyncLock]], SyncLock | AcquireResult]
 

@@ -16,11 +16,11 @@ from raftlock.client.errors import (
     RaftlockError,
     Unavailable,
 )
-from raftlock.client.nesting import Caller, Nesting
+from raftlock.client.locking.nesting import Caller, Nesting
+from raftlock.client.locking.terms import Terms
+from raftlock.client.net.pending_calls import PendingCall, PendingCalls
 from raftlock.client.net.reconnect import Link
-from raftlock.client.pending_calls import PendingCall, PendingCalls
 from raftlock.client.queries import Queries
-from raftlock.client.terms import Terms
 from raftlock_wire import limits
 from raftlock_wire.status import Status
 

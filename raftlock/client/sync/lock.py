@@ -11,8 +11,8 @@ from typing import NoReturn, Self
 from raftlock.client.arguments import Seconds
 from raftlock.client.core.handles import HandleState
 from raftlock.client.errors import ClientClosed, Forcing, LockLost, RaftlockError
-from raftlock.client.lock import Lock
-from raftlock.client.terms import Claim
+from raftlock.client.locking.lock import Lock
+from raftlock.client.locking.terms import Claim
 from raftlock.client.threads.callbacks import Callbacks
 from raftlock.client.threads.engine import Engine
 from raftlock.client.threads.latch import Latch

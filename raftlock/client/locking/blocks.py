@@ -7,9 +7,9 @@ from types import TracebackType
 from typing import Any
 
 from raftlock.client.core.results import AcquireResult, not_acquired
-from raftlock.client.lock import Lock
-from raftlock.client.nesting import Caller, current_caller
-from raftlock.client.terms import Terms
+from raftlock.client.locking.lock import Lock
+from raftlock.client.locking.nesting import Caller, current_caller
+from raftlock.client.locking.terms import Terms
 
 type Take = Callable[[Terms, Caller, type[Lock]], Coroutine[Any, Any, Lock | AcquireResult]]
 

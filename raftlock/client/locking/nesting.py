@@ -8,8 +8,8 @@ from itertools import islice
 
 from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.client.core.results import AcquireResult, deadlocked
-from raftlock.client.lock import Lock
-from raftlock.client.terms import Terms
+from raftlock.client.locking.lock import Lock
+from raftlock.client.locking.terms import Terms
 from raftlock_wire.cycles import Wait
 from raftlock_wire.limits import CLAIMS_MAX
 

@@ -17,12 +17,12 @@ from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, Asy
 from raftlock.client.core.results import AcquireResult, check_taken
 from raftlock.client.deferred import environment
 from raftlock.client.errors import ClientClosed
-from raftlock.client.lock import Lock
-from raftlock.client.nesting import Caller, current_caller
-from raftlock.client.sync_blocks import SyncHolding
-from raftlock.client.sync_lock import SyncLock
-from raftlock.client.sync_queries import SyncQueries
-from raftlock.client.terms import Names, Options, Terms, terms
+from raftlock.client.locking.lock import Lock
+from raftlock.client.locking.nesting import Caller, current_caller
+from raftlock.client.locking.terms import Names, Options, Terms, terms
+from raftlock.client.sync.blocks import SyncHolding
+from raftlock.client.sync.lock import SyncLock
+from raftlock.client.sync.queries import SyncQueries
 from raftlock.client.threads.engine import Engine
 from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock.transport.threads import unpatched

@@ -10,7 +10,7 @@ from raftlock.client.arguments import Seconds
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.errors import Forcing, LockLost, RaftlockError
-from raftlock.client.terms import Claim, claim_of
+from raftlock.client.locking.terms import Claim, claim_of
 
 
 class LockClient(Protocol):
