@@ -6,12 +6,13 @@ it is read.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import NamedTuple
 
 from raftlock.audit.query.filter import RowFilter
-from raftlock.audit.query.rows import rows_of
+from raftlock.audit.query.rows import Row, rows_of
 from raftlock.audit.segments.format import (
     BLOCK_HEADER_SIZE,
     BLOCK_SIZE_MAX,
@@ -89,10 +90,15 @@ class PageReader:
         """Block offsets of the segment that starts at `_first`. Finishing it does not move them."""
         self._first_indexes: dict[int, int] = {}
         """The index with which each of those blocks begins, by offset, as far as it was needed."""
+        self._rest: dict[Place, Iterator[Row]] = {}
+        """The remaining rows of the entry in which the last page ended, by that page's `next`.
+
+        An entry can fill a page, so the next one would otherwise decode most rows a second time.
+        """
 
     def read(self, question: RowFilter, start: Place, bounds: Bounds) -> Page:
         """Return a page. Raise AuditDamaged for a damaged segment, BadFrame for a bad entry."""
-        builder = _PageBuilder(question, start, bounds)
+        builder = _PageBuilder(question, start, bounds, self._rest)
         page = builder.page
         try:
             page.complete = self._finished(builder) and self._open_segment(builder)
@@ -193,10 +199,13 @@ class PageReader:
 class _PageBuilder:
     """The state of one page while it is being filled."""
 
-    def __init__(self, question: RowFilter, start: Place, bounds: Bounds) -> None:
+    def __init__(
+        self, question: RowFilter, start: Place, bounds: Bounds, rest: dict[Place, Iterator[Row]]
+    ) -> None:
         self.question = question
         self.page = Page(next=start)
         self._bounds = bounds
+        self._rest = rest
         self._files = 0
         self._size = 0
 
@@ -228,12 +237,15 @@ class _PageBuilder:
         index = int(record.entry.index)
         skip = page.next.position if index == page.next.index else 0
         rows, goes_on, selects = page.rows, bounds.goes_on, question.selects
-        for position, row in enumerate(rows_of(record)):
+        found = self._rest.pop(Place(index, skip), None) or rows_of(record)
+        for row in found:
             in_time = goes_on()
-            if position < skip or (selects and not question.fits(row)):
+            if row["position"] < skip or (selects and not question.fits(row)):
                 continue
             if len(rows) >= bounds.records or self._size >= bounds.size or (not in_time and rows):
-                page.next = Place(index, position)
+                page.next = Place(index, row["position"])
+                self._rest.clear()
+                self._rest[page.next] = chain((row,), found)
                 raise _Full
             if not question.cycles:
                 row.pop("cycle", None)

@@ -285,3 +285,24 @@ def test_a_damaged_segment_is_named(tmp_path: Path) -> None:
         with pytest.raises(AuditDamaged, match=name):
             reader.read(RowFilter(), Place(1), Bounds())
     assert reader.read(RowFilter(), Place(1), Bounds(files=1)).rows
+
+
+def test_clients_that_take_turns_get_their_own_rows(whole: Directory) -> None:
+    """The reader keeps the rest of an entry for the next page, which may be another client's."""
+    questions = (RowFilter(), RowFilter(operation="acquire"), RowFilter())
+    reader, rng = PageReader(whole), random.Random(1)
+    places = dict.fromkeys(range(len(questions)), Place(1))
+    found: list[list[Row]] = [[] for _ in questions]
+
+    while places:
+        client = rng.choice(list(places))
+        page = reader.read(questions[client], places[client], Bounds(records=rng.randint(1, 3)))
+        found[client] += decoded(page)
+        places[client] = page.next
+        if page.complete:
+            del places[client]
+
+    assert found == [
+        as_wire(list(rows(question, Cost(), archive=None, nodes=[Disk(whole)])))
+        for question in questions
+    ]
