@@ -68,8 +68,10 @@ def _field(info: msgspec.structs.FieldInfo) -> Field:
     annotation, *_ = get_args(info.type) if info.default is msgspec.UNSET else (info.type,)
     shape, words = inspect.type_info(annotation), ""
     if isinstance(shape, inspect.Metadata):
-        shape, words = shape.type, (shape.extra or {}).get("allowed", "")
-    size_max, item = 0, None
+        words = (shape.extra or {}).get("allowed", "")
+        shape = shape.type
+    size_max = 0
+    item: type[msgspec.Struct] | None = None
     match shape:
         case inspect.StrType(max_length=int(size_max)):
             words = fields.text_up_to(size_max)
@@ -79,8 +81,8 @@ def _field(info: msgspec.structs.FieldInfo) -> Field:
             words = f"seconds, a number from {low:g} to {most:g}"
         case inspect.BoolType():
             words = fields.BOOLEAN
-        case inspect.ListType(item_type=inspect.StructType(cls=item)):
-            pass
+        case inspect.ListType(item_type=inspect.StructType(cls=kind)):
+            item = kind
     return Field(annotation, info.required, words, size_max, item)
 
 

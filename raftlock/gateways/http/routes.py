@@ -1,4 +1,4 @@
-"""Finds a request's handler. It takes the place of aiohttp's application and router, which cost a tenth of an acquire."""
+"""Finds a request's handler. aiohttp's application and router do far more than this API needs, for every request."""
 
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple

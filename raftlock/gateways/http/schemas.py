@@ -55,7 +55,8 @@ def _body(kind: type[msgspec.Struct]) -> dict[str, Any]:
 
 def _null_is_absent(schema: dict[str, Any], components: dict[str, Any]) -> dict[str, Any]:
     """Return a schema without references, whose objects allow null wherever they allow a member to be absent."""
-    schema = components.get(schema.get("$ref", ""), schema)
+    if "$ref" in schema:
+        return _null_is_absent(components[schema["$ref"]], components)
     if "items" in schema:
         return {**schema, "items": _null_is_absent(schema["items"], components)}
     if "properties" in schema:
