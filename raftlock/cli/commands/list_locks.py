@@ -161,8 +161,10 @@ async def _print_json(pages: AsyncIterator[list[LockInfo]]) -> None:
     count = 0
     try:
         async for page in pages:
-            for lines in batched(map(json_line, page), LINES_PER_WRITE, strict=False):
-                click.echo("".join(lines), nl=False, color=True)  # no colours to search and strip
+            now = time.time()
+            for some in batched(page, LINES_PER_WRITE, strict=False):
+                text = "".join([json_line(info, now) for info in some])
+                click.echo(text, nl=False, color=True)  # no colours to search for and strip
             count += len(page)
     except RaftlockError:
         if count:

@@ -21,9 +21,10 @@ def utc(wall_s: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(wall_s))
 
 
-def json_line(info: LockInfo) -> str:
-    """Return a lock's JSON form as a line. A template is four times as fast as `json.dumps`."""
-    claim, expires_in = info.claim, info.expires_in
+def json_line(info: LockInfo, now: float) -> str:
+    """Return a lock's JSON form as a line. A template is much faster than `json.dumps`."""
+    claim, since, expires_in = info.claim, info.since, info.expires_in
+    age = round((now - since) * 1_000) / 1_000 if now > since else 0.0
     holder, ttl, details = _repeated_parts(
         info.state, info.owner, info.ttl, claim and (claim.kind, claim.weight, claim.limit, info.names),
         info.waiters, info.session, info.principal, info.address,
@@ -34,7 +35,7 @@ def json_line(info: LockInfo) -> str:
     return (
         f'{{"resource": {quoted(info.resource)}, {holder}, "token": {info.token}, {ttl}, '
         f'"expires_in": {"null" if expires_in is None else expires_in!s}, '
-        f'"since": "{utc(int(info.since))}", "age": {round(info.age * 1_000) / 1_000!s}, '
+        f'"since": "{utc(int(since))}", "age": {age!s}, '
         f'{details}, "metadata": {{{metadata}}}}}\n'
     )
 
@@ -67,7 +68,7 @@ def _claim_part(claim: tuple[str, int, int | None, int] | None) -> str:
 
 def to_json(info: LockInfo) -> dict[str, Any]:
     """Return a lock's JSON form as a dictionary."""
-    values: dict[str, Any] = json.loads(json_line(info))
+    values: dict[str, Any] = json.loads(json_line(info, time.time()))
     return values
 
 

@@ -11,7 +11,7 @@ from tests.unit.client.fake_node import FakeNode
 
 FOR_NODES = {"raftlock.server", "raftlock.audit", "msgspec", "uvloop", "aiohttp", "pyarrow"}
 SLOW = {"pathlib", "shutil", "hashlib", "importlib.metadata", "click.shell_completion"}
-OTHER_CLIENTS = {"raftlock.client.threads", "raftlock.client.observe", "raftlock.client.records"}
+OTHER_CLIENTS = {f"raftlock.client.{name}" for name in ("sync", "threads", "observe", "records")}
 NEVER = FOR_NODES | SLOW | OTHER_CLIENTS
 
 
