@@ -31,15 +31,22 @@ SCHEMA = pa.schema(
 )
 """`position` is the row's place in its entry. `detail` is JSON of the fields without a column."""
 _NAMES = frozenset(SCHEMA.names)
-_TIME = SCHEMA.get_field_index("time")
-_ROW = pa.struct(SCHEMA.set(_TIME, SCHEMA.field(_TIME).with_type(pa.string())))
+_TIME = SCHEMA.field("time")
+_AS_IN_ROWS = [field.with_type(pa.string()) if field == _TIME else field for field in SCHEMA]
 
 
 def batch_of(rows: Sequence[Row]) -> pa.RecordBatch:
     """Return rows in the columns of the schema."""
-    whole = [row if _NAMES.issuperset(row) else _with_detail(row) for row in rows]
-    columns = pa.array(whole, _ROW).flatten()
-    columns[_TIME] = columns[_TIME].cast(SCHEMA.field(_TIME).type)
+    names = set[str]().union(*rows)
+    if not names <= _NAMES:
+        rows = [row if _NAMES.issuperset(row) else _with_detail(row) for row in rows]
+        names.add("detail")
+    # pyarrow looks for each field in each row, so leave out those that no row has.
+    found = pa.array(rows, pa.struct(field for field in _AS_IN_ROWS if field.name in names))
+    columns = [
+        found.field(f.name).cast(f.type) if f.name in names else pa.nulls(len(rows), f.type)
+        for f in SCHEMA
+    ]
     return pa.RecordBatch.from_arrays(columns, schema=SCHEMA)
 
 
@@ -64,6 +71,6 @@ def rows_from_table(table: pa.Table) -> Iterator[Row]:
 
 
 def _times(column: pa.Array) -> list[str]:
-    walls_us = column.cast(SCHEMA.field(_TIME).type).cast(pa.int64()).to_pylist()
+    walls_us = column.cast(_TIME.type).cast(pa.int64()).to_pylist()
     texts = {wall_us: iso(wall_us) for wall_us in set(walls_us)}
     return [texts[wall_us] for wall_us in walls_us]

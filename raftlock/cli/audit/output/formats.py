@@ -1,5 +1,6 @@
 """Streaming writers of rows as a table, JSON, JSON lines, CSV or Parquet."""
 
+import io
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -216,7 +217,7 @@ def writing(form: str, out: Path | None) -> Iterator[Output]:
     if out is None:
         if form == "parquet" and sys.stdout.isatty():
             fail("cannot write Parquet to a terminal: use --out FILE", EXIT_USAGE)
-        output = _MAKE[form](sys.stdout.buffer)
+        output = _MAKE[form](_buffered_stdout())
         yield output
         output.end()
         sys.stdout.buffer.flush()
@@ -233,6 +234,14 @@ def writing(form: str, out: Path | None) -> Iterator[Output]:
                 raise
     except OSError as error:
         fail(f"{out}: {error.strerror or error}")
+
+
+def _buffered_stdout() -> BinaryIO:
+    """Return stdout. With PYTHONUNBUFFERED, usual in containers, each row would be a system call."""
+    if sys.stdout is sys.__stdout__ and isinstance(sys.stdout.buffer, io.RawIOBase):
+        file = io.FileIO(sys.stdout.fileno(), "w", closefd=False)
+        sys.stdout = io.TextIOWrapper(io.BufferedWriter(file), sys.stdout.encoding)
+    return sys.stdout.buffer
 
 
 def said(row: Row) -> Row:
