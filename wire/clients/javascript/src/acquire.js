@@ -44,7 +44,7 @@ import {
  * @property {number} rev
  * @property {number} deadline its own; Infinity if only its session ends it
  * @property {boolean} [renewNow]
- * @property {boolean} [offer] it is yet to be taken up
+ * @property {import("./cluster.js").Written} [takeUp] it is an offer, and this RENEW takes it up
  *
  * @typedef {{grant: Grant} | {refused: Error} | {cancel: Error} | {expired: true}} Outcome
  * `refused`: it ended, and nothing is left. `cancel`: it must be cancelled before the error is
@@ -168,7 +168,7 @@ export class Acquire {
           break;
         }
         case Status.OFFERED:
-          return this.#onOffer(answer) ?? this.#takeUp(answer.token, pauses);
+          return this.#offered(answer, pauses);
         case Status.QUEUED: {
           const woken = await this.#queued();
           if (woken === STOPPED) return { cancel: this.#reason("timeout") };
@@ -176,7 +176,7 @@ export class Acquire {
           if (woken.code === Event.TIMEOUT)
             return { refused: new NotAcquired(this.label, { reason: "timeout" }) };
           if (woken.code === Event.DEADLOCK) return this.#deadlocked(woken.cycle);
-          return this.#onOffer(woken) ?? this.#takeUp(woken.token, pauses);
+          return this.#offered(woken, pauses);
         }
         default:
           return this.#ended(answer);
@@ -292,23 +292,31 @@ export class Acquire {
   }
 
   /**
-   * Rule P8: use an offer as a short lease, if at least half of it is left.
+   * Rule P8: use an offer as a short lease, if at least half of it is left once its take-up is
+   * written. The caller may block the event loop from then on. Otherwise renew first.
    *
    * It counts from the first attempt, which no leader can have applied before it was sent. Counting
    * from its arrival would make two holders: a delayed offer may have passed on already.
    *
-   * @param {Record<string, any>} offered the answer or the event @returns {Outcome | undefined}
+   * @param {Record<string, any>} offered the answer or the event @param {Backoff} pauses
+   * @returns {Promise<Outcome>}
    */
-  #onOffer({ token, rev, count }) {
+  async #offered({ token, rev, count }, pauses) {
     const { session, wish } = this;
-    if (!wish.entersOnOffer) return undefined;
-    // Rule L9: a later event, which found no lease to tell, may have ended it.
-    if (wish.ttl === 0 && count < session.hi) return undefined;
     const span = Math.min(wish.ttl || session.ttl, Limits.OFFER_MS_MAX);
     const deadline = this.first + span - margin(span);
-    const end = wish.ttl === 0 ? Math.min(deadline, session.alive) : deadline;
-    if (end - this.clock.now() < span / 2) return undefined;
-    return { grant: { token, rev, deadline, offer: true } };
+    const usable = () => {
+      // Rule L9: a later event, which found no lease to tell, may have ended it.
+      if (wish.ttl === 0 && count < session.hi) return false;
+      const end = wish.ttl === 0 ? Math.min(deadline, session.alive) : deadline;
+      return end - this.clock.now() >= span / 2 && !this.stopReason;
+    };
+    if (wish.entersOnOffer && usable()) {
+      const writing = this.cluster.write(Op.RENEW, [[[this.name, token]]]);
+      const takeUp = await this.clock.within(writing, span / 2, this.stopping.signal);
+      if (takeUp && usable()) return { grant: { token, rev, deadline, takeUp } };
+    }
+    return this.#takeUp(token, pauses);
   }
 
   /**

@@ -144,6 +144,21 @@ export class Clock {
   }
 }
 
+/**
+ * Like `clock.after`, but the sockets are read first. After a blocked event loop, Node runs the
+ * timers before it reads what arrived in time.
+ *
+ * @internal
+ * @param {Clock} clock @param {number} ms @param {() => void} callback @returns {() => void} cancels
+ */
+export function afterReading(clock, ms, callback) {
+  let cancel = clock.after(ms, () => {
+    const immediate = setImmediate(callback);
+    cancel = () => clearImmediate(immediate);
+  });
+  return () => cancel();
+}
+
 /** Who waits for a promise now. @type {WeakMap<Promise<any>, Set<(value: any) => void>>} */
 const waiting = new WeakMap();
 

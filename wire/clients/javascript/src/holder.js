@@ -140,7 +140,7 @@ export class Holder {
 
   /** @param {Wanted} wanted @param {Acquire} acquire @param {import("./acquire.js").Grant} grant */
   #hold({ claims, ttl, minHold }, { session, wish }, grant) {
-    const { token, rev, deadline, renewNow = false, offer = false } = grant;
+    const { token, rev, deadline, renewNow = false, takeUp } = grant;
     const holdUntil = this.clock.now() + minHold;
     const lease = new Lease({
       clock: this.clock,
@@ -150,7 +150,7 @@ export class Holder {
       ttl: wish.ttl,
       session,
       deadline,
-      offer,
+      offer: takeUp !== undefined,
       onEnd: (ended) => {
         this.leases.delete(token);
         this.renewer.remove(ended);
@@ -158,7 +158,7 @@ export class Holder {
       tell: (ended) => this.#releaseAfter(ended, holdUntil),
     });
     this.leases.set(token, lease);
-    if (offer) this.renewer.addOffer(lease);
+    if (takeUp) this.renewer.addOffer(lease, takeUp);
     else if (minHold > ttl) {
       bringDown(this.cluster, lease, ttl, holdUntil).then(
         (renews) => renews && this.renewer.add(lease, false),

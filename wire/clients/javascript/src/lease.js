@@ -3,7 +3,7 @@
  * sends nothing.
  */
 
-import { margin } from "./clock.js";
+import { afterReading, margin } from "./clock.js";
 import { LockLost } from "./errors.js";
 import { publicForcing } from "./infos.js";
 import { Status } from "./protocol.js";
@@ -79,6 +79,14 @@ export class Lease {
   }
 
   /**
+   * Whether it is an offer whose time has passed, while the answer to its take-up may lie unread
+   * behind a blocked event loop. `takeUp` then resolves within a turn; `held` would give it up now.
+   */
+  get overdue() {
+    return this.offer && this.state === "held" && this.clock.now() >= this.ownDeadline;
+  }
+
+  /**
    * Take an item of a RENEW's answer.
    *
    * @param {{status: number, [field: string]: any} | undefined} item
@@ -86,7 +94,9 @@ export class Lease {
    * @returns {boolean} false: ask again soon
    */
   renewed(item, sent) {
-    if (!this.held) return true;
+    // An ended grant is never renewed, so even a late OK proves that an offer had no gap.
+    const takenUp = this.overdue && item?.status === Status.OK;
+    if (!takenUp && !this.held) return true;
     switch (item?.status) {
       case Status.OK:
         this.rev = item.rev;
@@ -184,8 +194,11 @@ export class Lease {
     this.cancelWatch();
     if (this.ownDeadline === Number.POSITIVE_INFINITY) return;
     const left = Math.max(this.ownDeadline - this.clock.now(), 0);
-    this.cancelWatch = this.clock.after(left, () => {
+    const look = () => {
       if (this.held) this.#watch();
-    });
+    };
+    this.cancelWatch = this.offer
+      ? afterReading(this.clock, left, look)
+      : this.clock.after(left, look);
   }
 }

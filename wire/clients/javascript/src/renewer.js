@@ -5,9 +5,6 @@ import { Limits, Op } from "./protocol.js";
 
 /** @typedef {import("./lease.js").Lease} Lease */
 
-/** How long an offer that is in use waits for its take-up. A shorter block saves that commit. */
-const TAKE_UP_MS = 10;
-
 export class Renewer {
   /** @param {import("./cluster.js").Cluster} cluster */
   constructor(cluster) {
@@ -19,9 +16,6 @@ export class Renewer {
     this.pauses = new WeakMap();
     this.planned = Number.POSITIVE_INFINITY;
     this.cancelTimer = () => {};
-    /** Offers before their first RENEW. Their timer does not have to scan `due`. @type {Set<Lease>} */
-    this.offers = new Set();
-    this.cancelTakeUp = () => {};
   }
 
   /** @param {Lease} lease @param {boolean} atOnce */
@@ -29,22 +23,17 @@ export class Renewer {
     this.#plan(lease, atOnce ? this.clock.now() : renewalAt(lease.deadline, lease.ttl));
   }
 
-  /** Take up an offer soon (rule P8), and renew it from then on. @param {Lease} lease */
-  addOffer(lease) {
-    if (this.offers.size === 0)
-      this.cancelTakeUp = this.clock.after(TAKE_UP_MS, () => this.#takeUp());
-    this.offers.add(lease);
-  }
-
-  /** Take up an offer now. Resolves when that is done, or never will be. @param {Lease} lease */
-  async takenUp(lease) {
-    if (this.offers.has(lease)) this.#takeUp();
-    await lease.takeUp?.promise;
+  /**
+   * Follow the take-up of an offer (rule P8), and renew it from then on.
+   *
+   * @param {Lease} lease @param {import("./cluster.js").Written} takeUp
+   */
+  async addOffer(lease, { answer, sent }) {
+    this.#answered([lease], await answer, sent);
   }
 
   /** @param {Lease} lease */
   remove(lease) {
-    if (this.offers.delete(lease) && this.offers.size === 0) this.cancelTakeUp();
     this.due.delete(lease);
     if (this.due.size === 0) this.#arm(Number.POSITIVE_INFINITY);
   }
@@ -78,18 +67,6 @@ export class Renewer {
     }
     for (const lease of batch) this.due.set(lease, Number.POSITIVE_INFINITY);
     this.#arm(next);
-    this.#renewAll(batch);
-  }
-
-  #takeUp() {
-    const batch = [...this.offers].filter((lease) => lease.held && !lease.frozen);
-    this.offers.clear();
-    this.cancelTakeUp();
-    this.#renewAll(batch);
-  }
-
-  /** @param {Lease[]} batch */
-  #renewAll(batch) {
     while (batch.length > 0) this.#renew(batch.splice(0, Limits.RENEW_ITEMS_MAX));
   }
 
@@ -99,6 +76,11 @@ export class Renewer {
     const until = Math.min(...leases.map((lease) => lease.deadline));
     const fields = [leases.map((lease) => [lease.name, lease.token])];
     const { answer, sent } = await this.cluster.attempt(Op.RENEW, fields, { until });
+    this.#answered(leases, answer, sent);
+  }
+
+  /** @param {Lease[]} leases @param {import("./frames.js").Answer | undefined} answer @param {number} sent */
+  #answered(leases, answer, sent) {
     for (const [index, lease] of leases.entries()) {
       const settled = lease.renewed(answer?.items?.[index], sent);
       if (!lease.held || lease.frozen) this.remove(lease);

@@ -17,6 +17,8 @@ const item = (status, ...fields) => [OK, status !== UNKNOWN, [[status, ...fields
 const renewed = (ttl) => item(OK, ttl ? null : 1, 6, ttl, ttl);
 const listed = (state) => ["x", state, 50, 5, "me", 7, 0, 1, 0, 1, "", "", null, 0, null];
 
+const reenter = (_lock, client) => client.withLock("x", { reentrant: true }, () => "done");
+
 /** Queue every acquire, and keep the session's count in step with the events. */
 function queueAll(node) {
   let count = 0;
@@ -40,7 +42,10 @@ async function waiting({ node, client }, options = {}, names = "x") {
       return await block.ended;
     },
   };
-  const work = (lock) => (block.lock = lock) && left;
+  const work = (lock) => {
+    Object.assign(block, { lock, renewalsAtStart: node.asked(Op.RENEW) });
+    return left;
+  };
   block.ended = client.withLock(names, { wait: 60_000, ...options }, work).catch((error) => error);
   while (node.asked(Op.ACQUIRE).length + node.asked(Op.ACQUIRE_CLAIMS).length === 0) await settle();
   await settle();
@@ -78,14 +83,66 @@ for (const ttl of TTLS) {
     assert.equal(await settled(clock, client.withLock("x", { ttl, wait: 9_000 }, work), 50), OFFER);
   });
 
-  ruled(`a short block releases an offer without taking it up; ttl ${ttl}`, async (it) => {
-    const block = await entered(it, { ttl });
-    await it.clock.advance(9);
+  for (const slow of [false, true]) {
+    const socket = slow ? "a socket that writes late" : "a socket";
+    ruled(`the take-up has left ${socket} when the block begins; ttl ${ttl}`, async (it) => {
+      const block = await waiting(it, { ttl });
+      if (slow) it.client.cluster.current.socket.cork();
+      await block.offer();
+      it.client.cluster.current.socket.uncork();
+      await settle();
 
-    assert.equal(await block.leave(), "done");
-    await it.clock.advance(100);
-    assert.deepEqual([it.node.asked(Op.RENEW), it.node.asked(Op.RELEASE)], [[], [["x", 50]]]);
-  });
+      assert.deepEqual(block.renewalsAtStart, [[[["x", 50]]]]);
+      assert.deepEqual([await block.leave(), it.node.asked(Op.RELEASE)], ["done", [["x", 50]]]);
+    });
+  }
+
+  for (const [why, fault] of Object.entries({
+    "there is no connection": (cluster) => cluster.abandon(cluster.current, "test"),
+    "the write fails": (cluster) => cluster.current.socket.destroy(),
+  })) {
+    ruled(`an offer is renewed first if ${why}; ttl ${ttl}`, async (it) => {
+      const { cluster } = it.client;
+      const { promise, resolve } = Promise.withResolvers();
+      it.node.script[Op.RENEW] = () => promise;
+      const block = await waiting(it, { ttl });
+      cluster.current.socket.once("data", () => fault(cluster));
+      await block.offer();
+      await it.clock.advance(100);
+
+      assert.deepEqual([block.lock, it.node.asked(Op.RENEW).length], [undefined, 1]);
+      resolve(renewed(ttl));
+      await settle();
+      assert.ok(block.lock.remaining > 9_000);
+    });
+  }
+
+  for (const [what, answer, then, outcome] of [
+    ["keeps its lock", renewed(ttl), () => "done", "done"],
+    ["can re-enter its lock", renewed(ttl), reenter, "done"],
+    ["loses a lock that it has seen as not held", renewed(ttl), (lock) => lock.held, "LockLost"],
+    ["loses an offer that has passed on", item(NOT_HELD, 51), () => "done", "LockLost"],
+    ["loses an offer whose take-up is lost", null, () => "done", "LockLost"],
+  ]) {
+    ruled(`a block that stalls the event loop ${what}; ttl ${ttl}`, async (it) => {
+      const { node, clock, client } = it;
+      const { promise, resolve } = Promise.withResolvers();
+      node.script[Op.ACQUIRE] = () => [OFFERED, true, 0, 50, 5];
+      node.script[Op.RENEW] = () => promise;
+      const block = client.withLock("x", { ttl, wait: 9_000 }, async (lock) => {
+        clock.freeze(3_000);
+        // As in Node, the overdue timers run before the answer is read.
+        settle().then(() => {
+          for (const [id, { due, callback }] of [...clock.timers])
+            if (due <= clock.now() && clock.timers.delete(id)) callback();
+          resolve(answer);
+        });
+        return await then(lock, client);
+      });
+
+      assert.equal(await block.catch((error) => error.name), outcome);
+    });
+  }
 
   ruled(`a longer block takes the offer up, and holds as usual; ttl ${ttl}`, async (it) => {
     it.node.script[Op.RENEW] = () => renewed(ttl);
@@ -93,7 +150,7 @@ for (const ttl of TTLS) {
     await it.clock.advance(10);
 
     assert.deepEqual(it.node.asked(Op.RENEW), [[[["x", 50]]]]);
-    assert.equal(block.lock.remaining, ttl ? SESSION : SESSION - 10);
+    assert.equal(block.lock.remaining, SESSION - 10);
     await it.clock.advance(12_000);
     assert.deepEqual([it.node.asked(Op.RENEW).length, await block.leave()], [ttl ? 4 : 1, "done"]);
   });
@@ -129,22 +186,29 @@ for (const ttl of TTLS) {
     assert.equal(block.lock.signal.reason.forcing.principal, "ann");
   });
 
-  ruled(
-    `a take-up that is answered after the offer's end saves nothing; ttl ${ttl}`,
-    async (it) => {
-      const { promise, resolve } = Promise.withResolvers();
-      it.node.script[Op.RENEW] = () => promise;
-      const block = await entered(it, { ttl });
-      await it.clock.advance(10);
-      it.clock.freeze(OFFER - 10);
-      resolve(renewed(ttl));
-      await settle();
+  ruled(`a late take-up does not revive a lock that was lost; ttl ${ttl}`, async (it) => {
+    const { promise, resolve } = Promise.withResolvers();
+    it.node.script[Op.RENEW] = () => promise;
+    const block = await entered(it, { ttl });
+    await it.clock.advance(OFFER);
+    resolve(renewed(ttl));
+    await settle();
 
-      assert.equal(block.lock.lost, true);
-    },
-  );
+    assert.equal(block.lock.lost, true);
+  });
 
-  ruled(`check takes the offer up at once, and waits for that; ttl ${ttl}`, async (it) => {
+  ruled(`a stall that outlasts the TTL loses the lock; ttl ${ttl}`, async (it) => {
+    const { promise, resolve } = Promise.withResolvers();
+    it.node.script[Op.RENEW] = () => promise;
+    const block = await entered(it, { ttl });
+    it.clock.freeze(SESSION);
+    resolve(renewed(ttl));
+    await settle();
+
+    assert.equal(block.lock.signal.aborted, true);
+  });
+
+  ruled(`check waits for the answer to the take-up; ttl ${ttl}`, async (it) => {
     const { node, client } = it;
     const { promise, resolve } = Promise.withResolvers();
     node.script[Op.RENEW] = () => promise;
@@ -173,7 +237,7 @@ for (const [ttl, latest] of [
       await it.clock.advance(latest + late);
       await block.offer();
 
-      assert.deepEqual([!block.lock, it.node.asked(Op.RENEW).length], [late === 1, late]);
+      assert.deepEqual([!block.lock, it.node.asked(Op.RENEW).length], [late === 1, 1]);
     });
   }
 }
@@ -184,12 +248,9 @@ for (const [names, options] of [
   [["x", "y"], {}],
 ]) {
   ruled(`a block enters on an offer of ${names} ${JSON.stringify(options)}`, async (it) => {
-    it.node.script[Op.RENEW] = () => renewed(10_000);
-    const { lock } = await entered(it, options, names);
+    const { lock, renewalsAtStart } = await entered(it, options, names);
 
-    assert.equal(lock.remaining, OFFER);
-    await it.clock.advance(10);
-    assert.deepEqual([lock.remaining, it.node.asked(Op.RENEW)], [SESSION, [[[["x", 50]]]]]);
+    assert.deepEqual([lock.remaining, renewalsAtStart], [OFFER, [[[["x", 50]]]]]);
   });
 }
 
@@ -207,16 +268,25 @@ for (const [what, call] of Object.entries({
   });
 }
 
-ruled("offers that are in use together share one take-up", async ({ node, clock, client }) => {
-  node.script[Op.ACQUIRE] = (_session, slot) => [OFFERED, true, 1, 50 + slot, 5];
-  for (const name of "xy") client.withLock(name, { wait: 9_000 }, () => new Promise(() => {}));
-  while (client.holder.leases.size < 2) await settle();
-  await clock.advance(10);
+ruled("a block does not begin on an offer that ran out while another stalled", async (it) => {
+  const { node, clock, client } = it;
+  node.script[Op.ACQUIRE] = (_session, slot) => [OFFERED, true, 0, 50 + slot, 5];
+  // Both writes are reported in one step, so both offers are still good at that point.
+  const { write } = client.cluster;
+  const { promise: both, resolve } = Promise.withResolvers();
+  client.cluster.write = async (...request) => {
+    const written = await write.apply(client.cluster, request);
+    await both;
+    return written;
+  };
+  const begun = [];
+  const work = (lock) => begun.push(lock.name) && clock.freeze(3_000);
+  const blocks = [..."xy"].map((name) => thrown(() => client.withLock(name, { wait: 9 }, work)));
+  while (node.asked(Op.RENEW).length < 2) await settle();
+  resolve();
+  const errors = await settled(clock, Promise.all(blocks));
 
-  assert.deepEqual(
-    node.asked(Op.RENEW).map(([leases]) => leases.join()),
-    ["x,50,y,51"],
-  );
+  assert.deepEqual([begun, errors.map(({ name }) => name)], [["x"], ["LockLost", "LockLost"]]);
 });
 
 ruled("check does not wait for an offer that is lost", async (it) => {
@@ -243,9 +313,22 @@ ruled("an abort after the block has begun leaves its offer alone", async (it) =>
   const stopping = new AbortController();
   const block = await entered(it, { signal: stopping.signal });
   stopping.abort();
-  await it.clock.advance(10);
+  await settle();
 
   assert.deepEqual([block.lock.remaining, it.node.asked(Op.CANCEL)], [SESSION, []]);
+});
+
+ruled("a CUT that comes while the take-up is being written keeps the block out", async (it) => {
+  const block = await waiting(it, { ttl: 0 });
+  const { socket } = it.client.cluster.current;
+  socket.cork();
+  await block.offer();
+  block.tell(Event.CUT, "x", 50);
+  await settle();
+  socket.uncork();
+  await settle();
+
+  assert.deepEqual([block.lock, it.node.asked(Op.RENEW).length], [undefined, 2]);
 });
 
 ruled("a session-bound offer that is older than an event is renewed first", async (it) => {
@@ -293,11 +376,11 @@ ruled("a force-released offer still ends with its session", async (it) => {
 });
 
 ruled("a CUT that overtakes the answer to the take-up keeps the offer's deadline", async (it) => {
+  const { promise, resolve } = Promise.withResolvers();
+  it.node.script[Op.RENEW] = () => promise;
   const block = await entered(it, { ttl: 0 });
-  it.node.script[Op.RENEW] = () => {
-    block.tell(Event.CUT, "x", 50);
-    return renewed(0);
-  };
+  block.tell(Event.CUT, "x", 50);
+  resolve(renewed(0));
   await it.clock.advance(10);
 
   assert.equal(block.lock.remaining, OFFER - 10);

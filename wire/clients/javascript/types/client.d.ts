@@ -240,9 +240,9 @@ export declare class Client {
      * because someone else may hold the lock from then on. The acquires that `work` awaits take
      * part in deadlock detection, and can be `reentrant`.
      *
-     * After a short wait, `work` starts before the cluster has confirmed the handover. Until it has,
-     * the lease is at most 2 seconds long, and other clients' checks of the token fail. Await
-     * `lock.check()` first if that matters, or if `work` blocks the event loop.
+     * After a short wait, `work` starts once the renewal that confirms the handover has been sent.
+     * Until its answer is read, `lock.held` and `lock.remaining` go by a lease of at most 2 seconds,
+     * and other clients' checks of the token may fail. `lock.check()` waits for that answer.
      *
      * Throws what `acquire` throws, and also:
      *
