@@ -308,10 +308,10 @@ class AsyncClient(Acquiring):
             self._core.release(handle, client_now_us())
             self._link.flush()
 
-    async def _take_up(self, handle: Handle) -> None:
-        """Wait until an entered offer is taken up or over: the cluster does not count it as held."""
+    async def taken_up(self, handle: Handle) -> None:
+        """Internal: wait until an entered offer is taken up, or no longer can be (P8)."""
         if handle.offer and handle.state is HandleState.HELD:
-            await self._call(lambda done: self._core.take_up(handle, client_now_us(), done))
+            await self._call(lambda done: self._core.after_take_up(handle, done))
 
     async def check(self, resource: str, token: int) -> bool:
         """Return whether `token` is a current grant of `resource`.
@@ -321,7 +321,7 @@ class AsyncClient(Acquiring):
         """
         resource, token = arguments.grant(resource, token)
         if (handle := self._core.held_under(resource, token)) is not None:
-            await self._take_up(handle)
+            await self.taken_up(handle)
         answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
         return bool(answer[1] == Status.OK)
 
@@ -330,7 +330,7 @@ class AsyncClient(Acquiring):
         ttl_ms = arguments.milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         if lock.handle.in_session:
             raise ValueError("ttl: cannot be changed, because this lock was acquired without one")
-        await self._take_up(lock.handle)
+        await self.taken_up(lock.handle)
         until_us = client_now_us() + self._timeout_ms * 1_000
         while True:
             answer = await self._call(
@@ -350,7 +350,7 @@ class AsyncClient(Acquiring):
     async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
         """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
         pairs = arguments.metadata(metadata)
-        await self._take_up(lock.handle)
+        await self.taken_up(lock.handle)
         lock.raise_if_lost()
         until_us = client_now_us() + self._timeout_ms * 1_000
         answer = await self._call(

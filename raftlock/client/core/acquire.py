@@ -9,7 +9,6 @@ from enum import Enum, auto
 from typing import Any, Protocol
 
 from raftlock.client.core.handles import Claims, Handle, Hold, margin_us
-from raftlock.client.core.leases import TAKE_UP_US
 from raftlock.client.core.results import AcquireResult, check_taken, deadlocked
 from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls, failure, rejection
 from raftlock.client.core.session import SessionView
@@ -339,8 +338,10 @@ class Acquire:
         end_us = deadline_us if self.ttl_ms else min(deadline_us, session.alive_us)
         # A later event of the session may have ended the offer, and found no handle (L9).
         outdated = not self.ttl_ms and count < session.hi
-        if self._enters_on_offer and not outdated and end_us - now_us >= offer_us // 2:
-            self._make_handle(token, rev, deadline_us, now_us + TAKE_UP_US, offer=True)
+        # The take-up must leave with this input's requests, before the holder gets to run.
+        enters = self._enters_on_offer and self.client.asking.connected
+        if enters and not outdated and end_us - now_us >= offer_us // 2:
+            self._make_handle(token, rev, deadline_us, now_us, offer=True)
         else:
             self._accept_offer(token, now_us)
 

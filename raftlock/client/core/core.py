@@ -84,7 +84,7 @@ class ClientSession:
         self.leader_id = leader_id
         # Check deadlines first: a response that is read after one has passed must not create a
         # handle.
-        self._leases.expire(now_us)
+        self._leases.expire(now_us, reading=True)
         if not self.closing:
             self._sessions.tick(now_us)
         for message in messages:
@@ -177,10 +177,9 @@ class ClientSession:
         self.asking.now_us = now_us
         self._leases.release(handle, now_us, done)
 
-    def take_up(self, handle: Handle, now_us: int, done: Result) -> None:
-        """Take up an entered offer now. `done` gets None once it is taken up, or no longer can be."""
-        self.asking.now_us = now_us
-        self._leases.take_up(handle, done)
+    def after_take_up(self, handle: Handle, done: Result) -> None:
+        """Call `done` with None once an entered offer is taken up, or no longer can be."""
+        self._leases.after_take_up(handle, done)
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result

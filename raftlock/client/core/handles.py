@@ -70,6 +70,10 @@ class Handle:
     """The grant is ENDING, so its deadline can no longer be extended."""
     offer: bool = False
     """It was entered on an offer, and no renewal is known to have taken that up (P8)."""
+    reading_until_us: int = 0
+    """When to stop looking for the take-up's response, after a stall past the offer's deadline."""
+    seen_over: bool = False
+    """Its holder has found the offer's deadline passed, so no response may bring it back."""
     next_renew_us: int = 0
     renewing: bool = False
     """Whether a renewal is in flight."""
@@ -94,6 +98,11 @@ class Handle:
     def needs_renewals(self) -> bool:
         """Whether it has a lease to extend or an offer to take up, and still can."""
         return self.renews and not self.frozen and (self.offer or not self.in_session)
+
+    @property
+    def awaits_take_up(self) -> bool:
+        """Whether it is an offer that an unread response may yet confirm, even past its deadline."""
+        return self.offer and self.renewing and not (self.frozen or self.seen_over)
 
     @property
     def stretched(self) -> bool:

@@ -16,8 +16,10 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 RENEW_RETRY_US = 50_000
-TAKE_UP_US = 10_000
-"""The delay before an entered offer is taken up (P8). A shorter block saves that commit."""
+TAKE_UP_RETRY_US = 10_000
+"""The longest pause between attempts to take up an entered offer, which has little time (P8)."""
+READ_US = 2_000
+"""How long to look for the response to a take-up after a stall: enough to poll the socket once."""
 FORCING_IN_ANSWER = 4
 """The position of the forcing in a NOT_HELD answer."""
 _FORCING_IN_RENEWAL = {Status.ENDING: 5, Status.NOT_HELD: 2}
@@ -71,6 +73,9 @@ class Leases:
         self._of_token[handle.token] = handle
         if handle.stretched:
             handle.next_renew_us = self._shorten_at_us(handle)
+        if handle.offer:
+            # Not by a timer: the block may stall the event loop from its first line (P8).
+            self._renew([handle], self._asking.now_us)
         self._reschedule(handle)
 
     def _drop(self, handle: Handle) -> None:
@@ -89,7 +94,8 @@ class Leases:
         follows = handle.in_session and not handle.frozen
         self._follow_session(handle, follows=follows)
         timed = handle.offer or not follows
-        self._deadlines.schedule(handle, self.deadline_us(handle) if timed else None)
+        due_us = (handle.reading_until_us or self.deadline_us(handle)) if timed else None
+        self._deadlines.schedule(handle, due_us)
         renews = handle.needs_renewals and not handle.renewing
         self._renewals.schedule(handle, handle.next_renew_us if renews else None)
 
@@ -110,14 +116,12 @@ class Leases:
             self._reschedule(handle)
             self._take_up_ended(handle)
 
-    def take_up(self, handle: Handle, done: Result) -> None:
-        """Take up an entered offer now. `done` gets None once it is taken up, or no longer can be."""
-        if not (handle.offer and handle.needs_renewals and handle in self._held):
+    def after_take_up(self, handle: Handle, done: Result) -> None:
+        """Call `done` with None once an entered offer is taken up, or no longer can be."""
+        if handle.offer and handle.needs_renewals and handle in self._held:
+            self._after_take_up.setdefault(handle, []).append(done)
+        else:
             done(None)
-            return
-        self._after_take_up.setdefault(handle, []).append(done)
-        handle.next_renew_us = self._asking.now_us
-        self._reschedule(handle)
 
     def _take_up_ended(self, handle: Handle) -> None:
         for done in self._after_take_up.pop(handle, ()):
@@ -226,8 +230,8 @@ class Leases:
             known = [self._renewed(h, o, sent_us) for h, o in zip(handles, outcomes, strict=True)]
             pause_us = self._pause_us(failed=not all(known))
             for handle, is_known in zip(handles, known, strict=True):
-                handle.renewing = False
-                pause_max_us = TAKE_UP_US if handle.offer else handle.ttl_us // 10
+                handle.renewing, handle.reading_until_us = False, 0
+                pause_max_us = TAKE_UP_RETRY_US if handle.offer else handle.ttl_us // 10
                 handle.next_renew_us = (
                     sent_us + handle.ttl_us // 3
                     if is_known
@@ -254,6 +258,8 @@ class Leases:
     def _renewed(self, handle: Handle, item: Answer, sent_us: int) -> bool:
         """Apply one lease's renewal result. Return False if its outcome is unknown."""
         status = item[0]
+        if handle.seen_over:
+            self.lose(handle, "its deadline passed")
         if handle.state is not HandleState.HELD:
             return True
         if status == Status.OK:
@@ -386,17 +392,33 @@ class Leases:
             if not handle.in_session:
                 self._give_back(handle, None, now_us)
 
-    def expire(self, now_us: int) -> None:
-        """Mark the handles that are past their deadline as lost."""
+    def expire(self, now_us: int, *, reading: bool = False) -> None:
+        """Mark the handles that are past their deadline as lost. `reading`: responses come next."""
         due = self._deadlines.take_due(now_us)
         if any(now_us >= self._session_alive_us(session) for session in self._living):
             # A session's deadline ends all its locks at once. Scan every handle, so that losses are
             # reported in the order of acquisition.
             due = self.held
         for handle in due:
-            if now_us >= self.deadline_us(handle):
+            late_us = now_us - self.deadline_us(handle)
+            if late_us >= 0 and not self._reads_first(handle, late_us, reading=reading):
                 self.lose(handle, "its deadline passed")
             self._reschedule(handle)
+
+    def _reads_first(self, handle: Handle, late_us: int, *, reading: bool) -> bool:
+        """Return whether to look for the response to a take-up before an overdue offer is lost.
+
+        After a stall it may lie unread. An ended grant is never renewed, so an OK proves that there
+        was no gap (P8). The deadline stays as it is meanwhile, so nobody relies on the lock.
+        """
+        if not handle.awaits_take_up:
+            return False
+        now_us = self._asking.now_us
+        if not (reading or handle.reading_until_us) and late_us >= READ_US:
+            handle.reading_until_us = now_us + READ_US
+            # The attempt must not time out either, or its response would be ignored.
+            self._asking.arriving(now_us)
+        return reading or now_us < handle.reading_until_us
 
     def due_us(self) -> list[int]:
         """Return the times at which `expire` or `renew_due` has work."""

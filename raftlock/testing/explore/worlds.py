@@ -120,12 +120,12 @@ WORLDS: dict[str, Callable[[str], World]] = {
     ),
     "offer-in-session": lambda name: _leases(
         name,
-        [[_IN_SESSION, _RELEASE], [_WAIT_IN_SESSION]],
+        [[_IN_SESSION, _WAIT_IN_SESSION, _RELEASE]],
         LeaseBounds(step_us=SESSION_STEP_US, steps=3, slow=1, session_ttl_ms=1_000),
     ),
     "offer-cut": lambda name: _leases(
         name,
-        [[_IN_SESSION, _RELEASE, _END_SOFTLY], [_WAIT_IN_SESSION, _BREAK]],
+        [[_IN_SESSION, _WAIT_IN_SESSION, _RELEASE, _END_SOFTLY, _BREAK]],
         LeaseBounds(step_us=510_000, steps=2, session_ttl_ms=1_000),
     ),
     "cut": lambda name: _leases(

@@ -185,7 +185,7 @@ class SimClient(SimProcess[ClientSession]):
             return
         if handle.offer and not handle.frozen:
             again = partial(self.change_ttl, handle, ttl_ms)
-            self.core.take_up(handle, now_us, lambda _: self.at(now_us, again))
+            self.core.after_take_up(handle, lambda _: self.at(now_us, again))
         else:
             self.note(f"changes the ttl of {handle.token} to {ttl_ms}")
             self.core.change_ttl(handle, ttl_ms, now_us, now_us + ASK_US, lambda _: None)

@@ -5,7 +5,6 @@ from functools import partial
 
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.handles import Claims, Handle, HandleState
-from raftlock.client.core.leases import TAKE_UP_US
 from raftlock.client.errors import RaftlockError, TooManyRequests
 from raftlock.locks import CLAIMS_SINCE
 from raftlock.testing.model import Model
@@ -252,7 +251,7 @@ class Workload:
             elif choice < 0.65:
                 client.drop_soon(rng.randint(200, 5_000))
 
-        client.at(client.now_us() + rng.randint(0, 3 * TAKE_UP_US // 2), act)
+        client.at(client.now_us() + rng.choice([0, rng.randint(0, 5_000)]), act)
 
 
 def _want(

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.client.core.handles import HandleState
-from raftlock.client.core.leases import TAKE_UP_US
+from raftlock.client.core.leases import READ_US, TAKE_UP_RETRY_US
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 from tests.unit.client.scripted import (
@@ -34,7 +34,6 @@ def entered(client, **fields):
 
 
 def renewal(client):
-    client.wait(TAKE_UP_US)
     return client.take(Op.RENEW)
 
 
@@ -48,7 +47,7 @@ def answer(client, request, status, ttl_ms=0):
 def test_an_offer_counts_from_the_first_sending_of_its_acquire(ttl_ms, end_us):
     client = Scripted()
     handle = entered(client, after_us=400_000, ttl_ms=ttl_ms)
-    assert client.ops() == []
+    assert client.ops() == [Op.RENEW]
     client.wait(3 * SECOND)
 
     assert client.lost == [(100, client.now_us - 3_400_000 + end_us)]
@@ -72,7 +71,7 @@ def test_it_takes_half_of_the_offers_time_to_enter(ttl_ms, late_us, enters):
     client = Scripted()
     wanted = offer(client, after_us=OFFER_END_US - SECOND + late_us, ttl_ms=ttl_ms)
 
-    assert (wanted.status, client.ops()) == ((Status.OK, []) if enters else (None, [Op.RENEW]))
+    assert (wanted.status, client.ops()) == (Status.OK if enters else None, [Op.RENEW])
 
 
 @pytest.mark.parametrize(
@@ -107,28 +106,51 @@ def test_an_offer_in_a_session_lasts_no_longer_than_the_session(left_us, enters)
 
 
 @either_lease
-def test_a_short_block_sends_only_its_release(ttl_ms):
+@pytest.mark.parametrize("timer_first", [False, True])
+def test_the_take_up_counts_if_it_is_read_right_after_a_stall(ttl_ms, timer_first):
     client = Scripted()
     handle = entered(client, ttl_ms=ttl_ms)
-    client.wait(TAKE_UP_US - 1)
-    client.core.release(handle, client.now_us)
-    client.wait(SECOND)
+    request = renewal(client)
+    client.freeze(3 * SECOND)
+    if timer_first:
+        client.core.tick(client.now_us)
+        client.freeze(SECOND)
+    assert client.deadline(handle) == OFFER_END_US
+    answer(client, request, Status.OK, ttl_ms)
+    client.wait(0)
 
-    assert client.ops() == [Op.RELEASE]
+    assert client.lost == []
+    assert client.deadline(handle) == (30 * SECOND - 305_000 if ttl_ms else SESSION_END_US)
+
+
+@pytest.mark.parametrize("why", ["no response", "seen over", "refused", "session over"])
+def test_otherwise_a_stall_loses_the_offer(why):
+    client = Scripted()
+    handle = entered(client)
+    request = renewal(client)
+    client.freeze(SESSION_TTL_US if why == "session over" else 3 * SECOND)
+    client.core.tick(client.now_us)
+    handle.seen_over = why == "seen over"
+    if why != "no response":
+        answer(client, request, Status.ENDING if why == "refused" else Status.OK)
+    client.wait(READ_US)
+
+    assert handle.state is HandleState.LOST
 
 
 @pytest.mark.parametrize(
-    ("ttl_ms", "end_us"), [(0, SESSION_END_US), (30_000, TAKE_UP_US + 30 * SECOND - 305_000)]
+    ("ttl_ms", "end_us"), [(0, SESSION_END_US), (30_000, TAKE_UP_RETRY_US + 30 * SECOND - 305_000)]
 )
 def test_the_take_up_is_retried_and_gives_the_whole_lease(ttl_ms, end_us):
     client = Scripted()
     handle = entered(client, ttl_ms=ttl_ms)
     client.answer(renewal(client), Status.OK, ((int(Status.UNKNOWN),),), final=False)
     assert client.deadline(handle) == OFFER_END_US
+    client.wait(TAKE_UP_RETRY_US)
     answer(client, renewal(client), Status.OK, ttl_ms)
     client.wait(3 * SECOND)
 
-    assert client.deadline(handle) == end_us + (TAKE_UP_US if ttl_ms else 0)
+    assert client.deadline(handle) == end_us
     assert (handle.rev, client.lost, client.ops()) == (6, [], [])
 
 
@@ -169,11 +191,10 @@ def test_a_take_up_that_is_answered_after_a_cut_extends_nothing(told_by):
 
 
 @pytest.mark.parametrize("end", [Status.OK, Status.ENDING, Status.NOT_HELD, "release", "silence"])
-def test_a_wait_for_the_take_up_hastens_it_and_always_ends(end):
+def test_a_wait_for_the_take_up_always_ends(end):
     client = Scripted()
     handle, results = entered(client, ttl_ms=30_000), []
-    client.core.take_up(handle, client.now_us, results.append)
-    client.wait(0)
+    client.core.after_take_up(handle, results.append)
     request = client.take(Op.RENEW)
     assert results == []
     if end == "release":
@@ -182,6 +203,6 @@ def test_a_wait_for_the_take_up_hastens_it_and_always_ends(end):
         client.wait(OFFER_END_US)
     else:
         answer(client, request, end, 30_000)
-    client.core.take_up(handle, client.now_us, results.append)
+    client.core.after_take_up(handle, results.append)
 
     assert results == [None, None]
