@@ -9,6 +9,7 @@ import random
 import socket
 import ssl
 import time
+from functools import partial
 from typing import Any
 
 from raftlock.client.arguments import host_and_port
@@ -50,10 +51,12 @@ class NodePages:
         self._timeout_s = timeout_s
         self._socket: socket.socket | None = None
         self._next_id = 2
+        self._sent: tuple[Any, ...] = (0, 0)
+        """The last request on this connection, until its answer is awaited."""
 
     def close(self) -> None:
         """Close the connection, if there is one."""
-        sock, self._socket = self._socket, None
+        sock, self._socket, self._sent = self._socket, None, (0, 0)
         if sock is not None:
             sock.close()
 
@@ -65,17 +68,26 @@ class NodePages:
         from_position: int = 0,
         limit: int = limits.AUDIT_PAGE_MAX,
     ) -> AuditPage:
-        """Return a page. Raise Unavailable if the node does not respond in time, or Refused."""
-        build = audit_request(
-            question, from_index=from_index, from_position=from_position, limit=limit
-        )
+        """Return a page. Raise Unavailable if the node does not respond in time, or Refused.
+
+        The following page is requested at once, so that the node reads it while this one is used.
+        """
+        request_from = partial(audit_request, question, limit=limit)
+        build = request_from(from_index=from_index, from_position=from_position)
         until = time.monotonic() + self._timeout_s
         backoff_s = BACKOFF_MIN_US / 1e6
         try:
             while True:
-                answer = self._ask(build(self._next_id), until)
+                if self._sent != build(self._sent[1]):
+                    self._send(build(self._next_id), until)
+                request_id, self._sent = self._sent[1], (0, 0)
+                answer = self._answer(request_id, until)
                 if answer[1] == Status.OK:
-                    return audit_page(answer)
+                    page = audit_page(answer)
+                    if not page.complete:
+                        at = {"from_index": page.next_index, "from_position": page.next_position}
+                        self._send_ahead(request_from(**at)(self._next_id), until)
+                    return page
                 if answer[1] not in _RETRY or time.monotonic() + backoff_s >= until:
                     raise refusal(Status(answer[1]), tuple(answer[3:]))
                 # Jitter keeps clients that were refused together from retrying together.
@@ -88,12 +100,19 @@ class NodePages:
             self.close()
             raise
 
-    def _ask(self, request: tuple[Any, ...], until: float) -> tuple[Any, ...]:
+    def _send_ahead(self, request: tuple[Any, ...], until: float) -> None:
+        try:
+            self._send(request, until)
+        except OSError:
+            # The page in hand is good. The next call connects again.
+            self.close()
+
+    def _send(self, request: tuple[Any, ...], until: float) -> None:
         self._next_id += 1
         if self._socket is None:
             self._socket = self._connected(until)
         self._socket.sendall(framed([request]))
-        return self._answer(request[1], until)
+        self._sent = request
 
     def _connected(self, until: float) -> socket.socket:
         """Connect to the first of the name's addresses that answers a hello, dividing the time."""
