@@ -238,7 +238,7 @@ PLANTED: dict[str, Planted] = {
     "an offer counted from its arrival": Planted(
         lambda: [planted(BUGS["an offer counted from its arrival"])],
         _leases(
-            [[OWN, WAIT._replace(enters=True), Act("release")]], step_us=60_000, steps=2, slow=1
+            [[OWN, WAIT._replace(enters=True), Act("release")]], step_us=60_000, steps=2, slow=2
         ),
         "never early",
     ),

@@ -121,7 +121,7 @@ WORLDS: dict[str, Callable[[str], World]] = {
     "offer-in-session": lambda name: _leases(
         name,
         [[_IN_SESSION, _WAIT_IN_SESSION, _RELEASE]],
-        LeaseBounds(step_us=SESSION_STEP_US, steps=3, slow=1, session_ttl_ms=1_000),
+        LeaseBounds(step_us=1_050_000, steps=2, slow=2, session_ttl_ms=5_000),
     ),
     "offer-cut": lambda name: _leases(
         name,
