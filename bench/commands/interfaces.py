@@ -39,7 +39,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help=f"fewer if a row is slow or has no target (default: {FULL['rounds']})",
     )
     add("--seconds", type=positive, help=f"of one side in one round (default: {FULL['seconds']:g})")
-    add("--size", type=count, help="locks or records; other large sizes follow (default: 1e6)")
+    add("--size", type=count, help="locks or records (default: 1e6, which the targets assume)")
     add("--limit", type=positive, default=150.0, help="seconds for a row, with its set-up")
 
 

@@ -1,6 +1,7 @@
 """Draw the --json results of `compare --curve`, `failover` and `interfaces` as SVG files."""
 
 import argparse
+import textwrap
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -97,24 +98,30 @@ def draw_interfaces(figure: Figure, results: dict[str, Any], _options: dict[str,
     rows = [row for row in results["rows"] if row["target"]]
     if not rows:
         raise BenchError("no row of this result has a target")
+    figure.set_figheight(1.4 + 0.4 * len(rows))
     axes = figure.subplots()
     margins = [1.0 if row["verdict"] == "failed" else margin(row) for row in rows]
     colors = [VERDICTS.get(row["verdict"], "none") for row in rows]
     axes.barh(range(len(rows)), [one - 1 for one in margins], 0.6, left=1, color=colors)
-    axes.set_yticks(range(len(rows)), [row["title"].replace("`", "") for row in rows])
+    axes.set_yticks(
+        range(len(rows)), [textwrap.fill(row["title"].replace("`", ""), 28) for row in rows]
+    )
     axes.set(xscale="log", ylim=(len(rows) - 0.5, -0.5), xlabel="Times as good as the target")
     axes.set_xlim(min(0.5, min(margins) / 1.1), max(2.0, max(margins) * 1.1))
     axes.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
     axes.xaxis.set(major_formatter="{x:g}", minor_formatter=NullFormatter())
     axes.axvline(1.0, color="black", linewidth=1)
     axes.grid(axis="x", alpha=0.3)
-    texts = [
-        "failed" if row["verdict"] == "failed" else f"{achieved(row)} (target: {wanted(row)})"
-        for row in rows
-    ]
-    axes.secondary_yaxis("right").set_yticks(range(len(rows)), texts)
+    axes.secondary_yaxis("right").set_yticks(range(len(rows)), list(map(_outcome, rows)))
     handles = [Patch(color=color, label=f"Target {verdict}") for verdict, color in VERDICTS.items()]
     axes.legend(
         handles=handles[::-1], loc="lower center", bbox_to_anchor=(0.5, 1), ncols=2, frameon=False
     )
     figure.suptitle("Each interface against its target")
+
+
+def _outcome(row: dict[str, Any]) -> str:
+    if row["verdict"] == "failed":
+        return "failed"
+    _, *reference = row["sides"]
+    return " ".join([achieved(row), *reference]).replace("`", "") + f"\ntarget {wanted(row)}"

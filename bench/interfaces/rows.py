@@ -96,7 +96,7 @@ def _table(sizes: Sizes) -> list[Row]:
         Row("list", f"`list --json`, {sizes.locks:,} locks", "cpu_s",
             {"raftlock": listing}, compared=False, target=4, share=ONE_RUN),
         Row("list-memory", "Peak RSS of that `list --json`", "peak_mb",
-            {"raftlock": listing, f"{tenth:,} locks": processes.list_command(tenth)}, target=1.2,
+            {"raftlock": listing, f"that of {tenth:,} locks": processes.list_command(tenth)}, target=1.2,
             share=ONE_RUN),
     ]  # fmt: skip
 
@@ -127,7 +127,7 @@ def _locks() -> list[Row]:
         names = [f"several/{number}" for number in range(count)]
         rows += [
             _call(f"names-{size}", f"Lock {count} names at once", Call("lock", (names, {})), ALL),
-            _call(f"changes-{size}", f"Watch those {count} names being locked",
+            _call(f"changes-{size}", f"Watch {count} names being locked and released",
                   Call("watch", ("several/", names), count), ALL),
         ]  # fmt: skip
     election = Call("elect", ("election", value := "http://10.0.0.5:8080"), value)
@@ -178,21 +178,23 @@ def _loops() -> list[Row]:
 
 def _tls() -> list[Row]:
     loads = {
-        "http": ("HTTP acquires, 64 connections", wrk.acquires, 64),
-        "tasks": ("`AsyncClient`, 200 tasks", loops.tasks, 200),
-        "threads": ("`Client`, 16 threads", loops.threads, 16),
-        "javascript": ("JavaScript, 200 concurrent `withLock`", javascript.loop, 200),
+        # wrk's time includes its handshakes, so it gets longer.
+        "http": ("HTTP acquires, 64 connections", wrk.acquires, 64, 3.0),
+        "tasks": ("`AsyncClient`, 200 tasks", loops.tasks, 200, LOOP_SHARE),
+        "threads": ("`Client`, 16 threads", loops.threads, 16, LOOP_SHARE),
+        "javascript": ("JavaScript, 200 concurrent `withLock`", javascript.loop, 200, LOOP_SHARE),
     }
+    names = "client", "async", "javascript", "http", "command", "etcd"
     return [
         *(
-            Row(f"tls-one-{name}", f"TLS and an API key: {interface}, one lock at a time", "ms",
-                {"TLS": through(interface, LOCK, secure), "no TLS": through(interface, LOCK, plain)},
+            Row(f"tls-one-{name}", f"TLS and an API key: {way}, one lock at a time", "ms",
+                {"TLS": through(way, LOCK, secure), "no TLS": through(way, LOCK, plain)},
                 share=CALL_SHARE)
-            for name, interface in zip(("client", "async", "javascript", "http", "command", "etcd"), (*OWN, GATEWAY), strict=True)
+            for name, way in zip(names, (*OWN, GATEWAY), strict=True)
         ),
         *(
-            _loop(f"tls-{name}", f"TLS and an API key: {title}",
-                  {"TLS": load(count, secure), "no TLS": load(count, plain)})
-            for name, (title, load, count) in loads.items()
+            Row(f"tls-{name}", f"TLS and an API key: {title}", RATE,
+                {"TLS": load(count, secure), "no TLS": load(count, plain)}, share=share)
+            for name, (title, load, count, share) in loads.items()
         ),
     ]  # fmt: skip

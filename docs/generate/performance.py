@@ -6,6 +6,7 @@ from operator import getitem
 from statistics import median
 from typing import Any
 
+from bench.report.targets import TIMES, UNITS, wanted
 from docs.generate import DOCS, table
 
 RESULTS = DOCS.parent / "bench" / "results"
@@ -229,9 +230,52 @@ def _median_of(rounds: list[Result]) -> dict[str, float]:
     return {key: median(one[key] for one in rounds) for key in rounds[0] if key.endswith("_us")}
 
 
+def _side(row: Result, label: str) -> str:
+    return f"{_figure(row['sides'][label][row['figure']])}{UNITS[row['figure']]}"
+
+
+def _paired(row: Result) -> list[str]:
+    """Return a row's title, its figure, the reference with its figure, and their ratio."""
+    if row["verdict"] == "failed":
+        return [row["title"], "failed", "", ""]
+    ours, *others = row["sides"]
+    if not others:
+        return [row["title"], _side(row, ours), "", ""]
+    reference = f"{others[0]}: {_side(row, others[0])}"
+    return [row["title"], _side(row, ours), reference, f"{row['ratio']:.2f}{TIMES}"]
+
+
+def _interfaces() -> dict[str, str]:
+    document = _document("interfaces")
+    rows, header = document["results"]["rows"], ["What", "raftlock", "Beside", "Ratio"]
+    verdicts = {"met": "met", "missed": "**missed**", "failed": "**failed**"}
+    targets = [[*_paired(r), wanted(r), verdicts[r["verdict"]]] for r in rows if r["target"]]
+    pairs = [_paired(row) for row in rows if row["compared"] and not row["target"]]
+    calls = [row for row in rows if not row["compared"] and not row["target"]]
+    ways = list(max((row.get("sides", {}) for row in calls), key=len, default={}))
+    times = [
+        [
+            row["title"],
+            *(
+                _figure(row["sides"].get(way, {}).get("ms")) if "sides" in row else "failed"
+                for way in ways
+            ),
+        ]
+        for row in calls
+    ]
+    quick = "**These figures are of a `--quick` smoke test, and mean nothing.**\n\n"
+    return {
+        "interface-targets": quick * document["options"]["quick"]
+        + table([*header, "Target", "Result"], targets),
+        "interface-calls": table(["Median ms", *ways], times),
+        "interface-pairs": table(header, pairs),
+    }
+
+
 def sections() -> dict[str, str]:
     """Return the tables by section name."""
     return {
+        **_interfaces(),
         "throughput": _closed_loops(),
         "waiting": _waiting(),
         "timed-workloads": _timed_workloads(),
