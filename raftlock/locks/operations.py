@@ -65,7 +65,7 @@ class Operation:
     handler: Handler | None = None
     """How a logged command is applied."""
     audit: str = ""
-    """The request's fields that its audit record shows."""
+    """The request's fields that its audit record shows. Acquires have their own columns."""
     sheddable: bool = False
     """Whether it is refused first under overload. Requests that keep or free locks are not."""
     in_session: bool = False
@@ -102,10 +102,8 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.KeepAlive:     Operation(READ, P.NONE, in_session=True),
     r.CloseSession:  Operation(LOG, P.NONE, sessions.close_session, "session", in_session=True),
     r.Acquire:       Operation(LOG, P.LOCK, acquire.acquire,
-                               "resource owner session slot n ttl_ms wait_ms metadata",
                                sheddable=True, in_session=True, acquires=True),
     r.AcquireClaims: Operation(LOG, P.LOCK, acquire.acquire,
-                               "resource owner session slot n ttl_ms wait_ms metadata",
                                sheddable=True, in_session=True, acquires=True, since=CLAIMS_SINCE),
     r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
     r.Renew:         Operation(RENEW, P.HOLDER),
