@@ -174,17 +174,18 @@ class Http(contextlib.ExitStack):
     def _call(self, path: str, body: Terms | None = None) -> Any:
         return json.load(self._ask(self._connection, path, body))
 
-    def _pages(
-        self, path: str, items: str, query: Terms, links: tuple[str, str] = ("cursor", "cursor")
-    ) -> Iterator[Any]:
-        """Yield the items of all pages. `links` name the next page in an answer and in a query."""
+    def _pages(self, path: str, items: str, query: Terms) -> Iterator[Any]:
+        """Yield the items of all pages."""
         query = {**query, "limit": PAGE}
         while True:
             page = self._call(f"{path}?{urllib.parse.urlencode(query)}")
             yield from page[items]
-            if page[links[0]] is None:
+            if page.get("cursor"):
+                query["cursor"] = page["cursor"]
+            elif page.get("next"):
+                query["from"] = page["nextFrom"]
+            else:
                 return
-            query[links[1]] = page[links[0]]
 
     @contextlib.contextmanager
     def _holding(self, name: str, body: Terms) -> Iterator[int]:
@@ -218,7 +219,7 @@ class Http(contextlib.ExitStack):
             return _watched(self, kinds, names)
 
     def history(self, name: str) -> int:
-        return _releases(self._pages("audit", "records", {"resource": name}, ("next", "from")))
+        return _releases(self._pages("audit", "records", {"resource": name}))
 
 
 class Command(contextlib.ExitStack):
