@@ -49,8 +49,6 @@ SHUTDOWN_TIMEOUT_S = 0.5
 """How long to wait for a connection to close gracefully."""
 WAKE_UP_S = 0.5
 """The longest interval between readings of the client's clock while any deadline is pending."""
-FLUSH_COUNT = 64
-"""This many requests are sent at once, so that the cluster works while further tasks make theirs."""
 
 NO_LEADER = "the node has no leader"
 
@@ -270,9 +268,7 @@ class Link:
 
     def flush_soon(self) -> None:
         """Flush after the tasks that are ready have run, so that their requests share a frame."""
-        if len(self._core.asking.outbox) >= FLUSH_COUNT and self.wire is not None:
-            self.flush()
-        elif self._soon is None:
+        if self._soon is None:
             self._soon = asyncio.get_running_loop().call_soon(self.flush)
 
     def flush(self) -> None:

@@ -9,7 +9,6 @@ import pytest
 
 from raftlock.client.core.acquire import Acquire
 from raftlock.client.net.connection import Connection
-from raftlock.client.net.reconnect import FLUSH_COUNT
 from tests.unit.client.fake_node import FarNode, client_of
 from tests.unit.replica.simulated import run
 
@@ -56,15 +55,3 @@ def test_a_lock_that_is_released_is_freed_without_the_collector() -> None:
         gc.enable()
 
     assert found == (True, 0)
-
-
-def test_the_first_requests_of_many_tasks_do_not_wait_for_the_last() -> None:
-    async def main() -> list[int]:
-        async with client_of(FarNode(round_trip_s=0.01)) as client:
-            await client.acquire("opens the session")
-            counts, send = [], Connection.send
-            with patch.object(Connection, "send", lambda c, m: (counts.append(len(m)), send(c, m))):
-                await asyncio.gather(*(client.acquire(f"r{n}") for n in range(2 * FLUSH_COUNT + 1)))
-            return counts
-
-    assert run(main) == [FLUSH_COUNT, FLUSH_COUNT, 1]
