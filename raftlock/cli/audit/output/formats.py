@@ -238,7 +238,8 @@ def writing(form: str, out: Path | None) -> Iterator[Output]:
 
 def _buffered_stdout() -> BinaryIO:
     """Return stdout. With PYTHONUNBUFFERED, usual in containers, each row would be a system call."""
-    if sys.stdout is sys.__stdout__ and isinstance(sys.stdout.buffer, io.RawIOBase):
+    is_original = sys.stdout is sys.__stdout__
+    if is_original and isinstance(sys.stdout.buffer, io.RawIOBase):
         file = io.FileIO(sys.stdout.fileno(), "w", closefd=False)
         sys.stdout = io.TextIOWrapper(io.BufferedWriter(file), sys.stdout.encoding)
     return sys.stdout.buffer
