@@ -20,11 +20,13 @@ const calls = {
   locks: async (client, prefix) => (await Array.fromAsync(client.list({ prefix }))).length,
 
   async watch(client, prefix, names) {
-    const seen = { holder: 0, synced: 0, ended: 0 };
-    for await (const { kind } of client.watch({ prefix })) {
-      if (kind in seen) seen[kind]++;
-      if (kind === "synced" && names.length) await calls.lock(client, names, {});
-      if (seen.synced && seen.ended === names.length) return seen.holder + seen.ended;
+    let [holders, ends, own] = [0, 0, 0];
+    for await (const { kind, token } of client.watch({ prefix })) {
+      if (kind === "holder") holders++;
+      if (kind === "synced" && !names.length) return holders;
+      if (kind === "synced") own = await calls.lock(client, names, {});
+      // A follower may serve the watch, and still show the lock of the call before.
+      if (kind === "ended" && token === own && ++ends === names.length) return ends;
     }
   },
 };
