@@ -86,12 +86,18 @@ class SimGateway:
             self._ask(step, then)
 
     def _ask(self, request: KeyRequest, then: Then) -> None:
-        if self.world.now_us < FAULTS_US and self.rng.random() < MOVE_CHANCE:
+        if self._moves():
             self.lost(self._conn_id)
         if not self._is_greeted:
             self.world.after(50_000, lambda: then(NOT_SENT))
             return
         self._send(replace(request, id=(request_id := next(self.ids))), request_id, then)
+
+    def _moves(self) -> bool:
+        if self.world.now_us < FAULTS_US:
+            return self.rng.random() < MOVE_CHANCE
+        # A removed node that still runs refuses everything at once, so nothing would time out.
+        return all(member.node_id != self._node for member in self._cluster.members().members)
 
     def expect(self) -> int:
         """Return the id for a new watch. Its event may come together with the answer."""
