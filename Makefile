@@ -52,7 +52,7 @@ CLIENTS := tests/etcd/clients
 # More workers than cores, because many tests wait for real processes.
 PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS)
 
-test: $(STAMP) ## Run the quick tests (under four minutes on two cores)
+test: $(STAMP) ## Run the quick tests (four to seven minutes on two cores)
 	@$(PYTEST) -m 'not slow'
 
 test-slow: $(STAMP) ## Run the slow tests, and the property tests at full size
