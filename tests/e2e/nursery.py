@@ -10,7 +10,7 @@ import os
 import socket
 import sys
 
-import raftlock.cli.commands.server
+import raftlock.cli.commands.nodes.server
 import raftlock.server.main  # noqa: F401  # what `raftlock server` loads when it is called
 from raftlock.cli.main import main
 

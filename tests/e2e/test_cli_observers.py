@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftlock.cli.commands import list_locks
-from raftlock.cli.commands.lock_views import age_text
+from raftlock.cli.commands.locks import list_locks
+from raftlock.cli.commands.locks.lock_views import age_text
 from raftlock.client import Claim, Client
 from tests.e2e.test_cli import CommandLine
 from tests.e2e.test_watching_clients import until

@@ -65,7 +65,7 @@ def test_arguments_are_read_without_the_client(words, does_not_need):
     ("module", "does_not_need"),
     [
         ("raftlock.cli.supervise.supervisor", NEVER | {"click", "asyncio", "raftlock.client"}),
-        ("raftlock.cli.commands.server", {"raftlock.client", "pyarrow"}),
+        ("raftlock.cli.commands.nodes.server", {"raftlock.client", "pyarrow"}),
     ],
 )
 def test_a_process_without_a_client_does_not_load_one(module, does_not_need):

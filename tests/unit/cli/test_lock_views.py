@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftlock.cli.commands.lock_views import details_text
+from raftlock.cli.commands.locks.lock_views import details_text
 from raftlock.client import Description
 from raftlock.client.values import lock_info
 from raftlock_wire.messages import GrantState

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands import bench
+from raftlock.cli.commands.cluster import bench
 from raftlock.cli.main import main
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

@@ -3,7 +3,7 @@
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands.server import parse_nodes
+from raftlock.cli.commands.nodes.server import parse_nodes
 from raftlock.cli.main import main
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands.dev import LAYOUT_FILE, claim, last_line, timing_flags
+from raftlock.cli.commands.cluster.dev import LAYOUT_FILE, claim, last_line, timing_flags
 from raftlock.cli.main import main
 
 

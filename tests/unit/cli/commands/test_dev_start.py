@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.cli.commands import dev
-from raftlock.cli.commands.dev import DevCluster
+from raftlock.cli.commands.cluster import dev
+from raftlock.cli.commands.cluster.dev import DevCluster
 
 APPLIED = 20
 

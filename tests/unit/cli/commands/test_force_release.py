@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from click.testing import Result
 
-from raftlock.cli.commands.force_release import IN_FLIGHT_MAX, whole_names
+from raftlock.cli.commands.locks.force_release import IN_FLIGHT_MAX, whole_names
 from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

@@ -12,8 +12,8 @@ from typing import Any, cast
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands import under_lock
-from raftlock.cli.commands.under_lock import Ended, _release
+from raftlock.cli.commands.locks import under_lock
+from raftlock.cli.commands.locks.under_lock import Ended, _release
 from raftlock.cli.main import main
 from raftlock.cli.supervise.supervisor import Outcome
 from raftlock.client import Lock, OutcomeUnknown

@@ -1,6 +1,6 @@
 """`raftlock members list`, for people."""
 
-from raftlock.cli.commands.members import table
+from raftlock.cli.commands.cluster.members import table
 from raftlock.client import MemberInfo, Members
 
 

@@ -8,8 +8,8 @@ import pytest
 from click import unstyle
 from click.testing import CliRunner, Result
 
-from raftlock.cli.commands import status as status_module
-from raftlock.cli.commands.status import table
+from raftlock.cli.commands.cluster import status as status_module
+from raftlock.cli.commands.cluster.status import table
 from raftlock.cli.errors import MAJORITY_HINT, explain_failure, hint
 from raftlock.cli.main import main
 from raftlock.client import NodeStatus

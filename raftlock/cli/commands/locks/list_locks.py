@@ -13,9 +13,9 @@ from typing import Any
 
 import click
 
-from raftlock.cli.commands.inspect import stale_option
-from raftlock.cli.commands.lock_json import json_line, to_json, utc
-from raftlock.cli.commands.lock_views import Table, table
+from raftlock.cli.commands.locks.inspect import stale_option
+from raftlock.cli.commands.locks.lock_json import json_line, to_json, utc
+from raftlock.cli.commands.locks.lock_views import Table, table
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import check_stdout

@@ -4,7 +4,7 @@ from dataclasses import asdict
 
 import click
 
-from raftlock.cli.commands.lock_json import utc
+from raftlock.cli.commands.locks.lock_json import utc
 from raftlock.cli.connect import connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import follow

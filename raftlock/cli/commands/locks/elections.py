@@ -4,8 +4,8 @@ from dataclasses import asdict
 
 import click
 
-from raftlock.cli.commands.run_locked import LockCommand
-from raftlock.cli.commands.under_lock import run_under_lock
+from raftlock.cli.commands.locks.run_locked import LockCommand
+from raftlock.cli.commands.locks.under_lock import run_under_lock
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import follow

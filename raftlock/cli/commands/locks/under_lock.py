@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from raftlock.cli.commands.acquiring import named, refuse, wait_for
+from raftlock.cli.commands.locks.acquiring import named, refuse, wait_for
 from raftlock.cli.connect import connect, run
 from raftlock.cli.output import EXIT_NOT_ACQUIRED, die_of, fail, warn
 from raftlock.cli.signals import on_signal, unless_stopped

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftlock.cli.commands.acquiring import claims_of, refuse, wait_for
+from raftlock.cli.commands.locks.acquiring import claims_of, refuse, wait_for
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.lock_flags import acquiring_options, claim_options, new_name

@@ -2,9 +2,9 @@
 
 import click
 
-from raftlock.cli.commands.lock_json import details_json, to_json
-from raftlock.cli.commands.lock_views import details_text
-from raftlock.cli.commands.locks import token_option
+from raftlock.cli.commands.locks.by_token import token_option
+from raftlock.cli.commands.locks.lock_json import details_json, to_json
+from raftlock.cli.commands.locks.lock_views import details_text
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_NOT_HELD, emit, fail, printable

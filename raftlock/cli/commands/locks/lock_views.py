@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 
-from raftlock.cli.commands.lock_json import CACHED_TEXTS_MAX, STATE_NAMES, to_json, utc
+from raftlock.cli.commands.locks.lock_json import CACHED_TEXTS_MAX, STATE_NAMES, to_json, utc
 from raftlock.cli.output import printable
 from raftlock.client import Description, LockInfo
 

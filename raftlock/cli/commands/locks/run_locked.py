@@ -121,8 +121,8 @@ def lock(
     with importing():
         standby = Standby()
         click.get_current_context().call_on_close(standby.close)
-        from raftlock.cli.commands.acquiring import claims_of
-        from raftlock.cli.commands.under_lock import run_under_lock
+        from raftlock.cli.commands.locks.acquiring import claims_of
+        from raftlock.cli.commands.locks.under_lock import run_under_lock
 
     run_under_lock(
         command,

@@ -8,9 +8,9 @@ from dataclasses import asdict, dataclass
 
 import click
 
-from raftlock.cli.commands.list_locks import Filter
-from raftlock.cli.commands.lock_json import to_json
-from raftlock.cli.commands.locks import report_held
+from raftlock.cli.commands.locks.by_token import report_held
+from raftlock.cli.commands.locks.list_locks import Filter
+from raftlock.cli.commands.locks.lock_json import to_json
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_NOT_HELD, EXIT_USAGE, counted, emit, fail, printable, warn

@@ -1,0 +1,1 @@
+"""Commands that take, inspect and watch locks."""
