@@ -67,6 +67,8 @@ SERVER_PACKAGES = (
     "aiohttp",
     "prometheus_client",
     "cryptography",
+    "jinja2",
+    "jwt",
 )
 """Packages of the `server` extra, which a client-only installation lacks."""
 
