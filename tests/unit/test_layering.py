@@ -31,6 +31,7 @@ ALLOWED = {
         "raftlock.audit",
         "raftlock.replica",
         "raftlock.telemetry",
+        "raftlock.templating",
         "raftlock.transport",
         "raftlock.version",
     },
@@ -59,6 +60,7 @@ ALLOWED = {
         "raftlock.replica",
         "raftlock.server",
         "raftlock.storage",
+        "raftlock.templating",
         "raftlock.transport",
     },
 }
