@@ -73,6 +73,8 @@ REMOVED_KEPT_MAX = 64
 PROMOTE_BEHIND_MAX = 64
 """Entries that a learner may lack when it is promoted: one replication window. With more, it would
 count towards the quorum long before it could help to commit."""
+LEADER_PREFERENCES = ("avoid", "neutral", "prefer")
+"""In ascending order."""
 MEMBERS_RETRY_MS = 100
 """The retry hint while another membership change is in progress."""
 

@@ -35,6 +35,9 @@ class ServerConfig:
     tls_client_ca: str = ""
     access: str = ""
     insecure: str = "off"
+    trusted_proxies: str = ""
+    drain_ms: int = 3_000
+    leader_preference: str = "neutral"
     heartbeat_ms: int = 30
     election_min_ms: int = 250
     election_max_ms: int = 500

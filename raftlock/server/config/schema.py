@@ -10,7 +10,8 @@ from typing import Any
 
 from raftlock.server.config.addresses import split_address, split_advertised
 from raftlock.server.config.user_paths import data_directory, expand
-from raftlock.transport.hosts import is_host
+from raftlock.transport.hosts import Networks, is_host
+from raftlock_wire.limits import LEADER_PREFERENCES
 
 EXAMPLE_WIDTH = 100
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -51,6 +52,8 @@ class Setting:
     advertised: bool = False
     """Whether the address is advertised for others to connect to."""
     path: bool = False
+    networks: bool = False
+    """Whether it is a list of CIDR ranges, which a file may also give as an array."""
     flag: str = ""
     switch: bool = False
     """Whether the flag without a value means on."""
@@ -85,6 +88,8 @@ class Setting:
             word = (value if isinstance(value, str) else _show(value)).strip().lower()
             word = SYNONYMS.get(word, word)
             return next((choice for choice in self.choices if choice.lower() == word), value)
+        if self.networks and isinstance(value, list) and all(type(one) is str for one in value):
+            return ",".join(value)
         if not isinstance(value, str):
             return value
         if self.kind is int:
@@ -107,6 +112,11 @@ class Setting:
             raise ConfigError(self.name, f"{_show(value)} is not text")
         elif self.address and value != self.default:
             check_address(self.name, value, advertised=self.advertised)
+        elif self.networks:
+            try:
+                Networks.parse(value)
+            except ValueError as error:
+                raise ConfigError(self.name, str(error)) from error
 
 
 SETTINGS = (
@@ -236,6 +246,31 @@ SETTINGS = (
         default="off",
         doc="Start even if a non-loopback port has no authentication. Anyone who can reach that "
         "port has full control.",
+    ),
+    Setting(
+        name="trusted_proxies",
+        kind=str,
+        default="",
+        networks=True,
+        doc="The load balancers that may state a client's address, with the PROXY protocol or "
+        "X-Forwarded-For: IP addresses or CIDR ranges, separated by commas.",
+    ),
+    Setting(
+        name="drain_ms",
+        kind=int,
+        high=600_000,
+        default=3_000,
+        doc="How long a node keeps serving after SIGTERM while /readyz returns 503, in "
+        "milliseconds. It applies only if a load balancer may be watching: /readyz is being "
+        "polled, or trusted_proxies is set.",
+    ),
+    Setting(
+        name="leader_preference",
+        kind=str,
+        choices=LEADER_PREFERENCES,
+        default="neutral",
+        doc="Whether this node should lead. A leader transfers leadership to a healthy voter with "
+        "a higher preference. A node set to avoid still leads if no other can.",
     ),
     Setting(
         name="heartbeat_ms",
