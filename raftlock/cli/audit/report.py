@@ -11,7 +11,8 @@ import click
 from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.report import Tally
 from raftlock.audit.stores.whole_file import whole_file
-from raftlock.cli.audit.output.report_page import Cell, in_words, outcome, page
+from raftlock.cli.audit.output.report_page import page
+from raftlock.cli.audit.output.report_text import Cell, in_words, outcome
 from raftlock.cli.audit.sources.options import beginning_text, open_sources, reading, source_options
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Integer, Text, UserPath, json_option

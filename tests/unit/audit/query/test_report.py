@@ -155,6 +155,5 @@ def test_counts_of_refusals_add_up_as_denials() -> None:
         {"operation": "refusals", "status": "OVERLOADED", "who": "ann", "host": "10.0.0.1", "count": 312}
     ]  # fmt: skip
     assert "refusals OVERLOADED  ann     10.0.0.1    312" in as_text(tally, 3)
-    assert ">10.0.0.1</td><td data-as='count' class='n'>312</td>" in page(
-        tally, source="here", top=3
-    )
+    cells = r'>10\.0\.0\.1</td>\s*<td data-as="count" class="n">312</td>'
+    assert re.search(cells, page(tally, source="here", top=3))

@@ -8,15 +8,9 @@ from typing import Any
 import pytest
 
 from raftlock.audit.query.report import Tally
-from raftlock.cli.audit.output.report_page import (
-    TICKS,
-    clock_labels,
-    duration_labels,
-    in_words,
-    page,
-    scale,
-    time_span,
-)
+from raftlock.cli.audit.output.report_page import page
+from raftlock.cli.audit.output.report_plots import TICKS, clock_labels, duration_labels, scale
+from raftlock.cli.audit.output.report_text import in_words, time_span
 
 SECOND, MINUTE, HOUR, DAY = 1_000.0, 60_000.0, 3_600_000.0, 86_400_000.0
 
@@ -43,7 +37,7 @@ def test_every_table_has_as_many_rows_as_asked_for() -> None:
     """The locks asked for most, and the longest holds, of 30."""
     tally = tally_of(*map(grant, range(30)))
 
-    rows = {top: page(tally, source="here", top=top).count("<td data-as='lock'") for top in (2, 17)}
+    rows = {top: page(tally, source="here", top=top).count('<td data-as="lock"') for top in (2, 17)}
 
     assert rows == {2: 4, 17: 34}
 
@@ -54,7 +48,7 @@ def test_what_is_rare_has_a_plot_of_its_own() -> None:
 
     text = page(tally_of(grant(1), force, grant(2)), source="here", top=3)
 
-    assert re.findall(r"stroke:var\(--(\w+)\).*? d='(.*?)'", text) == [("forced", "M1.5 1v-1")]
+    assert re.findall(r'stroke:var\(--(\w+)\).*? d="(.*?)"', text) == [("forced", "M1.5 1v-1")]
 
 
 def test_the_page_says_which_locks_it_is_about() -> None:
@@ -70,7 +64,7 @@ def test_outcomes_are_labelled_in_plain_words() -> None:
     timeout = {**queued, "operation": "timeout", "status": "OK", "slot": 0}
     tally = tally_of(grant(1), {**queued, "slot": 0}, {**queued, "slot": 1}, timeout)
 
-    outcomes = re.findall(r"data-as='outcome'.*?>(.*?)<", page(tally, source="here", top=3))
+    outcomes = re.findall(r'data-as="outcome".*?>(.*?)<', page(tally, source="here", top=3))
 
     assert outcomes == ["still held", "timed out", "still waiting"]
 
