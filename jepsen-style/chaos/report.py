@@ -3,7 +3,6 @@
 A time line: faults, who led, throughput, latency, the longest gap; then the verdicts, and what lies around a violation.
 """
 
-import html
 import itertools
 import math
 from collections import Counter
@@ -13,7 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from chaos.checks import Check, longest_gap
+from chaos.drawing import Drawing
 from chaos.drill import around
+from raftlock.templating import template_environment
 from raftlock.testing.linearizability import Operation, Outcome
 
 WIDTH, LEFT, RIGHT = 1180, 160, 44
@@ -22,17 +23,6 @@ LATENCY_MS = (1.0, 10_000.0)
 BUCKET_S = 0.5
 TICKS_MAX = 14
 PROBLEMS_SHOWN = 20
-STYLE = """
-body { font: 14px/1.5 system-ui, sans-serif; color: #1c2430; background: #fff; margin: 2rem auto; max-width: 1220px; padding: 0 1rem }
-h1 { font-size: 1.4rem; margin: 0 } h2 { font-size: 1.05rem; margin: 2rem 0 .5rem }
-.verdict { display: inline-block; padding: .1rem .7rem; border-radius: 1rem; color: #fff; font-weight: 600 }
-.passed { background: #1a7f4b } .failed { background: #c0322b }
-table { border-collapse: collapse; width: 100% } td, th { text-align: left; padding: .3rem .8rem .3rem 0; vertical-align: top; border-bottom: 1px solid #e3e7ee }
-td:not(:last-child) { white-space: nowrap }
-pre { background: #f5f7fa; padding: .8rem; overflow-x: auto; font-size: 12px; white-space: pre-wrap }
-svg text { font: 11px system-ui, sans-serif; fill: #445 } svg .small { font-size: 10px; fill: #667 } svg { width: 100%; height: auto }
-dl { display: grid; grid-template-columns: max-content auto; gap: .1rem 1rem } dt { color: #667 } dd { margin: 0 }
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,18 +67,22 @@ class Run:
 
 def write_report(run: Run, path: Path) -> None:
     """Write the page."""
-    state = "passed" if run.passed else "failed"
-    path.write_text(
-        "<!doctype html><html lang=en><meta charset=utf-8>"
-        f"<title>raftlock chaos, seed {run.seed}: {state}</title><style>{STYLE}</style>"
-        f"<h1>raftlock chaos <span class='verdict {state}'>{state}</span></h1>"
-        f"{_summary(run)}<h2>Timeline</h2>{TimeLine(run).svg()}"
-        f"<h2>Verdicts</h2>{_verdicts(run)}<h2>Faults</h2>{_faults(run)}",
-        encoding="utf-8",
+    page = (
+        template_environment("chaos")
+        .get_template("chaos.html")
+        .render(
+            run=run,
+            start_ns=_start(run),
+            summary=_summary(run),
+            timeline=TimeLine(run).drawing(),
+            around=around,
+            problems_shown=PROBLEMS_SHOWN,
+        )
     )
+    path.write_text(page, encoding="utf-8")
 
 
-def _summary(run: Run) -> str:
+def _summary(run: Run) -> dict[str, str]:
     outcomes = Counter(op.outcome for op in run.operations)
     held = sum(op.f == "acquire" and op.outcome is Outcome.OK for op in run.operations)
     rows = {
@@ -103,38 +97,7 @@ def _summary(run: Run) -> str:
         rows["left out"] = "; ".join(
             f"{name} ({why})" for name, why in sorted(run.left_out.items())
         )
-    return "<dl>" + "".join(f"<dt>{k}<dd>{html.escape(v)}" for k, v in rows.items()) + "</dl>"
-
-
-def _verdicts(run: Run) -> str:
-    rows = []
-    for check in run.checks:
-        state = "passed" if check.passed else "failed"
-        problems = "".join(
-            f"<pre>{html.escape(problem)}</pre>{around(problem, run.operations)}"
-            for problem in check.problems[:PROBLEMS_SHOWN]
-        )
-        rows.append(
-            f"<tr><td><span class='verdict {state}'>{state}</span><td>{html.escape(check.name)}"
-            f"<td>{html.escape(check.says)}{problems}"
-        )
-    key = (
-        "<p>Each violation shows the nearby calls on its lock, one lane per process: green succeeded, grey was refused, "
-        "yellow has an unknown outcome. Hover over a call for details.</p>"
-        if any(check.problems for check in run.checks)
-        else ""
-    )
-    return f"{key}<table>{''.join(rows)}</table>"
-
-
-def _faults(run: Run) -> str:
-    start = _start(run)
-    rows = [
-        f"<tr><td>{(f.begin_ns - start) / 1e9:.1f} s<td>{(f.end_ns - f.begin_ns) / 1e9:.1f} s"
-        f"<td>{html.escape(f.name)}<td>{html.escape(f.words)}"
-        for f in run.faults
-    ]
-    return f"<table><tr><th>at<th>for<th>fault<th>what it did{''.join(rows)}</table>"
+    return rows
 
 
 def _start(run: Run) -> int:
@@ -152,10 +115,10 @@ class TimeLine:
         self._end = max(
             [*ends, *(f.end_ns for f in run.faults), self._start + 1_000_000_000], default=0
         )
-        self._parts: list[str] = []
+        self._drawing = Drawing("time line of the run", WIDTH)
         self._y = 14
 
-    def svg(self) -> str:
+    def drawing(self) -> Drawing:
         """Return the drawing."""
         self._faults()
         self._nodes()
@@ -163,11 +126,8 @@ class TimeLine:
         self._throughput()
         self._latency()
         self._axis()
-        body = "".join(self._parts)
-        return (
-            f"<svg viewBox='0 0 {WIDTH} {self._y}' role=img "
-            f"aria-label='time line of the run'>{body}</svg>"
-        )
+        self._drawing.height = self._y
+        return self._drawing
 
     def _x(self, time_ns: float) -> float:
         share = (time_ns - self._start) / (self._end - self._start)
@@ -176,20 +136,18 @@ class TimeLine:
     def _text(
         self, x: float, y: float, text: str, *, small: bool = False, end: bool = False
     ) -> None:
-        anchor = " text-anchor=end" if end else ""
-        kind = " class=small" if small else ""
-        self._parts.append(
-            f"<text x='{x:.1f}' y='{y:.1f}'{kind}{anchor}>{html.escape(text)}</text>"
-        )
+        kind, anchor = "small" if small else "", "end" if end else "start"
+        self._drawing.add("text", text, x=x, y=y, class_=kind, text_anchor=anchor)
 
     def _box(
         self, x: float, y: float, width: float, height: float, fill: str, title: str = ""
     ) -> None:
-        inside = f"<title>{html.escape(title)}</title>" if title else ""
-        self._parts.append(
-            f"<rect x='{x:.1f}' y='{y:.1f}' width='{max(width, 0.7):.1f}' height='{height:.1f}' "
-            f"fill='{fill}'>{inside}</rect>"
+        self._drawing.add(
+            "rect", x=x, y=y, width=max(width, 0.7), height=height, fill=fill, tooltip=title
         )
+
+    def _rule(self, y: float, stroke: str) -> None:
+        self._drawing.add("line", x1=LEFT, x2=WIDTH - RIGHT, y1=y, y2=y, stroke=stroke)
 
     def _faults(self) -> None:
         """Draw a lane a fault that came; the bars shade everything below."""
@@ -229,8 +187,8 @@ class TimeLine:
                 title = f"node {node_id}, term {term}: {(end_ns - begin_ns) / 1e9:.1f} s"
                 self._box(left, self._y - 8, width, 16, fills[key], title)
                 if key == "leader" and width > 8 * len(str(term)):
-                    self._parts.append(
-                        f"<text x='{left + 3:.1f}' y='{self._y + 4:.1f}' style='fill:#fff'>{term}</text>"
+                    self._drawing.add(
+                        "text", str(term), x=left + 3, y=self._y + 4, style="fill:#fff"
                     )
             self._y += LANE
 
@@ -272,9 +230,7 @@ class TimeLine:
         self._text(LEFT, self._y - 4, title)
         self._text(LEFT - 8, self._y + 8, top, small=True, end=True)
         self._text(LEFT - 8, floor, bottom, small=True, end=True)
-        self._parts.append(
-            f"<line x1='{LEFT}' x2='{WIDTH - RIGHT}' y1='{floor}' y2='{floor}' stroke='#99a'/>"
-        )
+        self._rule(floor, "#99a")
         self._y += CHART + 26
         return floor
 
@@ -304,10 +260,7 @@ class TimeLine:
             return floor - share * CHART
 
         for mark in (10, 100, 1_000):
-            self._parts.append(
-                f"<line x1='{LEFT}' x2='{WIDTH - RIGHT}' y1='{y(mark):.1f}' y2='{y(mark):.1f}' "
-                "stroke='#e3e7ee'/>"
-            )
+            self._rule(y(mark), "#e3e7ee")
             self._text(LEFT - 8, y(mark) + 3, f"{mark:,}", small=True, end=True)
         for bucket, ops in sorted(self._buckets().items()):
             took = sorted(
@@ -316,12 +269,7 @@ class TimeLine:
             if not took:
                 continue
             x = self._x(self._start + (bucket + 0.5) * BUCKET_S * 1e9)
-            median, worst = took[len(took) // 2], took[int(len(took) * 0.99)]
-            self._parts.append(
-                f"<line x1='{x:.1f}' x2='{x:.1f}' y1='{y(median):.1f}' y2='{y(worst):.1f}' "
-                f"stroke='#a58bd6' stroke-width='2'><title>{median:.1f} ms, {worst:.1f} ms</title></line>"
-                f"<circle cx='{x:.1f}' cy='{y(median):.1f}' r='2' fill='#5a3ea6'/>"
-            )
+            self._drawing.add_latency(x, y, took[len(took) // 2], took[int(len(took) * 0.99)])
 
     def _axis(self) -> None:
         seconds = (self._end - self._start) / 1e9

@@ -231,8 +231,9 @@ def test_the_calls_around_a_violation_are_drawn() -> None:
 
     drawn = around(problem, ops)
 
-    assert (drawn.count("<rect"), ">a</text>" in drawn, ">b</text>" in drawn) == (4, True, True)
-    assert around("node 2 ended", ops) == ""
+    assert sum(shape.tag == "rect" for shape in drawn.shapes) == 4
+    assert {"a", "b"} <= {shape.text for shape in drawn.shapes}
+    assert around("node 2 ended", ops) is None
 
 
 # faults that overlap
