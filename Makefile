@@ -9,7 +9,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -141,6 +141,12 @@ docker-test: ## Test a cluster in containers under a partition, a kill and a res
 
 compose-test: ## Test compose.yaml: up, use, down and up again
 	@exec $(call DEPLOY,compose_test)
+
+$(BIN)/helm: deploy/helm/get-tools | $(RUN_STAMP)
+	@deploy/helm/get-tools $(BIN) helm
+
+$(BIN)/kube-apiserver: deploy/helm/get-tools | $(RUN_STAMP)
+	@deploy/helm/get-tools $(BIN) kubernetes
 
 clean: ## Remove .venv, caches and the cluster's data
 	rm -rf $(VENV) .raftlock .raftlock-* .site .pytest_cache .mypy_cache .ruff_cache .hypothesis .coverage* dist

@@ -1,0 +1,84 @@
+{{/* Quotes a value for `args` or `env`, where the kubelet would otherwise expand $(NAME). */}}
+{{- define "raftlock.literal" -}}
+{{ replace "$" "$$" . | toJson }}
+{{- end }}
+
+{{/* The metadata of a pod. Takes the root context, the component and the pod's own annotations. */}}
+{{- define "raftlock.podMetadata" -}}
+{{- $root := first . }}
+{{- $labels := set (include "raftlock.releaseLabels" $root | fromYaml) "app.kubernetes.io/component" (index . 1) -}}
+labels:
+  {{- merge $labels $root.Values.podLabels | toYaml | nindent 2 }}
+{{- with merge (last .) $root.Values.podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* What the specs of all pods share. */}}
+{{- define "raftlock.pod" -}}
+automountServiceAccountToken: false
+# A Service named raftlock would otherwise set RAFTLOCK_PORT and others.
+enableServiceLinks: false
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ dict $field $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers share. */}}
+{{- define "raftlock.container" -}}
+{{- with .Values.image -}}
+{{- $version := ternary (printf "@%s" .digest) (printf ":%s" (.tag | default $.Chart.AppVersion)) (ne .digest "") -}}
+image: {{ printf "%s%s" .repository $version | quote }}
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The environment in which a job reaches the backups' object store. */}}
+{{- define "raftlock.backupStoreEnv" -}}
+{{- with .Values.backup.region }}
+- {name: AWS_REGION, value: {{ include "raftlock.literal" . }}}
+{{- end }}
+{{- with .Values.backup.endpoint }}
+- {name: AWS_ENDPOINT_URL, value: {{ include "raftlock.literal" . }}}
+{{- end }}
+{{- end }}
+
+{{- define "raftlock.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.persistence.storageClass }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ .Values.persistence.size | quote }}
+{{- end }}
+
+{{/* A node's configuration file. What differs between the pods is in their environment. */}}
+{{- define "raftlock.config" -}}
+{{- $config := dict
+  "tls_cert" "/etc/raftlock/tls/tls.crt"
+  "tls_key" "/etc/raftlock/tls/tls.key"
+  "access" "/etc/raftlock/access/access.toml"
+  "drain_ms" (mul .Values.drainSeconds 1000) }}
+{{- range $setting, $value := dict "audit_tier" .Values.audit.store "audit_region" .Values.audit.region "audit_endpoint" .Values.audit.endpoint }}
+{{- if $value }}{{ $_ := set $config $setting $value }}{{ end }}
+{{- end }}
+{{- /* Helm reads every number as a float. toJson, unlike toToml, writes a whole one as an integer. */}}
+{{- range $setting, $value := merge $config .Values.config }}
+{{- printf "%s = %s\n" $setting (toJson $value) }}
+{{- end }}
+{{- end }}

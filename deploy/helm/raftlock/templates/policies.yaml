@@ -1,0 +1,43 @@
+{{- if .Values.podDisruptionBudget.enabled }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "raftlock.metadata" (list . "") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "raftlock.nodeLabels" . | nindent 6 }}
+{{- end }}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "raftlock.metadata" (list . "") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "raftlock.nodeLabels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7411}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "raftlock.nodeLabels" . | nindent 14 }}
+    - ports: [{port: 7401}, {port: 7421}{{ if .Values.etcd.enabled }}, {port: 2379}{{ end }}]
+      from:
+        # The nodes and the backup job. This also keeps the list from being empty, which would admit everybody.
+        - podSelector:
+            matchLabels:
+              {{- include "raftlock.releaseLabels" . | nindent 14 }}
+        {{- with .Values.networkPolicy.clients }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    {{- with .Values.networkPolicy.monitoring }}
+    - ports: [{port: 7421}]
+      from:
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,37 @@
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "raftlock.metadata" (list . "") | nindent 2 }}
+  {{- with .Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ .Values.service.type }}
+  selector:
+    {{- include "raftlock.nodeLabels" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7401, targetPort: client}
+    - {name: https, port: 7421, targetPort: https}
+    {{- if .Values.etcd.enabled }}
+    - {name: etcd, port: 2379, targetPort: etcd}
+    {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "raftlock.metadata" (list . "-nodes") | nindent 2 }}
+    app.kubernetes.io/component: node
+spec:
+  clusterIP: None
+  # The nodes must find each other before any of them can be ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "raftlock.nodeLabels" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7401, targetPort: client}
+    - {name: peer, port: 7411, targetPort: peer}
+    - {name: https, port: 7421, targetPort: https}
+    {{- if .Values.etcd.enabled }}
+    - {name: etcd, port: 2379, targetPort: etcd}
+    {{- end }}
