@@ -14,9 +14,11 @@
 # This cluster survives the loss of a container, but not of the machine. For production, see docs/operations.md.
 name: raftlock
 
-# There is no authentication, so anyone who can reach a node has full control. That is acceptable only because the ports
-# are published on 127.0.0.1. Before you publish them elsewhere, set up TLS and an access file (docs/security.md).
-x-insecure: &insecure
+x-cluster: &cluster
+  # The nodes form the cluster on their first start.
+  RAFTLOCK_PEERS: 1=n1:7411,2=n2:7411,3=n3:7411
+  # There is no authentication, so anyone who can reach a node has full control. That is acceptable only because the ports
+  # are published on 127.0.0.1. Before you publish them elsewhere, set up TLS and an access file (docs/security.md).
   RAFTLOCK_INSECURE: "true"
 
 x-node: &node
@@ -36,7 +38,7 @@ services:
     # Only this service builds the image, because concurrent builds of one tag fail.
     build: .
     environment:
-      <<: *insecure
+      <<: *cluster
       RAFTLOCK_NODE_ID: "1"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n1}:7401"
       RAFTLOCK_PEER_ADDRESS: n1:7411
@@ -46,7 +48,7 @@ services:
   n2:
     <<: *node
     environment:
-      <<: *insecure
+      <<: *cluster
       RAFTLOCK_NODE_ID: "2"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n2}:7402"
       RAFTLOCK_PEER_ADDRESS: n2:7411
@@ -56,29 +58,13 @@ services:
   n3:
     <<: *node
     environment:
-      <<: *insecure
+      <<: *cluster
       RAFTLOCK_NODE_ID: "3"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7403"
       RAFTLOCK_PEER_ADDRESS: n3:7411
       RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7433"
     ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421", "127.0.0.1:7433:7433"]
     volumes: ["data3:/var/lib/raftlock"]
-
-  # Forms the cluster on the first start. It is idempotent, and exits immediately on later starts.
-  bootstrap:
-    image: raftlock
-    pull_policy: never
-    command: ["bootstrap", "--wait", "60", "--nodes", "1=n1:7411,2=n2:7411,3=n3:7411"]
-    restart: "no"
-    read_only: true
-    cap_drop: [ALL]
-    depends_on:
-      n1: { condition: service_started }
-      n2: { condition: service_started }
-      n3: { condition: service_started }
-    healthcheck: { disable: true }
-    # Without this, each `up` would create an anonymous volume that `down` does not remove.
-    tmpfs: [/var/lib/raftlock]
 
 volumes:
   data1:

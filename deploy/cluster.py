@@ -79,19 +79,15 @@ class Cluster:
         return ",".join(found)
 
     def start(self) -> None:
-        """Make everything, and make the nodes one cluster."""
+        """Make everything. The nodes form the cluster by themselves."""
         self.engine.call("network", "create", self.network)
         for node_id in NODES:
             self.engine.call("volume", "create", self._volume(node_id))
             self._start_node(node_id)
-        nodes = ",".join(f"{i}={self.container(i)}:{PEER_PORT}" for i in NODES)
-        self.engine.call(
-            "run", "--rm", f"--network={self.network}", self._image,
-            "bootstrap", "--wait=30", f"--nodes={nodes}",
-        )  # fmt: skip
 
     def _start_node(self, node_id: int) -> None:
         address = self._client_address(node_id)
+        peers = ",".join(f"{i}={self.container(i)}:{PEER_PORT}" for i in NODES)
         port = address.rpartition(":")[2]
         publish = [f"--publish=127.0.0.1:{port}:{port}"] if self._published else []
         if self._published_http:
@@ -110,6 +106,7 @@ class Cluster:
             f"--env=RAFTLOCK_NODE_ID={node_id}",
             f"--env=RAFTLOCK_CLIENT_ADDRESS={address}",
             f"--env=RAFTLOCK_PEER_ADDRESS={self.container(node_id)}:{PEER_PORT}",
+            f"--env=RAFTLOCK_PEERS={peers}",
             # The network is this cluster's own, and ports are published on loopback only.
             "--env=RAFTLOCK_INSECURE=true",
             self._image,

@@ -1,8 +1,7 @@
-"""Forms a cluster from formatted, empty nodes.
+"""Forms a cluster from formatted, empty nodes, on an operator's command.
 
-Bootstrap is explicit, so that empty nodes never form a second cluster by themselves. It asks each
-node for its identity, derives the first membership and the cluster id from the answers, and sends
-both to every node. Repeating it with the same nodes completes an interrupted run. A different list
+It asks each node for its identity, derives the first membership and the cluster id from the answers,
+and sends both to every node. Repeating it with the same nodes completes an interrupted run. A different list
 is refused if any listed node already belongs to a cluster.
 """
 
@@ -11,20 +10,23 @@ import time
 from collections.abc import Mapping
 
 from raftlock.replica import handshake
+from raftlock.server.bootstrap.rule import (
+    AUDIT_FULL_OF_NEW_CLUSTERS,
+    OWN_CLIENT_ADDRESS,
+    first_membership,
+    shared_client_address,
+)
 from raftlock.server.config.addresses import split_advertised
 from raftlock.transport.blocking import connect, receive
 from raftlock.transport.frames import frame
 from raftlock.transport.tls import why_of
 from raftlock_wire.errors import BadFrame
-from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import AUDIT_FULL_CHOICES, LOGGED_RENEWAL_TTL_MS_DEFAULT
-from raftlock_wire.membership import Member, cluster_id_of, membership
+from raftlock_wire.membership import cluster_id_of
 
 ANSWER_TIMEOUT_S = 5.0
 RETRY_S = 0.05
 PEER_PORT = "the peer port of a node, 7411 by default"
-AUDIT_FULL_OF_NEW_CLUSTERS = "refuse_acquires"
-"""Unless the operator chooses otherwise, audit segments are never deleted before the store has them."""
 
 
 class BootstrapError(Exception):
@@ -48,9 +50,7 @@ def bootstrap(
     identities = [
         _identify_as(node_id, address, deadline, tls) for node_id, address in sorted(nodes.items())
     ]
-    first = membership(
-        Member(t.node_id, t.incarnation, nodes[t.node_id], t.client_address) for t in identities
-    )
+    first = first_membership(identities, nodes)
     cluster_id = cluster_id_of(first)
     for t in identities:
         if t.cluster_id not in ("", cluster_id):
@@ -58,8 +58,8 @@ def bootstrap(
                 f"node {t.node_id} already belongs to cluster {t.cluster_id}, which was bootstrapped with other nodes: "
                 f"list the nodes of that cluster, or replace the node with an empty one"
             )
-    if not any(t.cluster_id for t in identities):
-        _check_client_addresses(identities)
+    if not any(t.cluster_id for t in identities) and (shared := shared_client_address(identities)):
+        raise BootstrapError(f"{shared}: {OWN_CLIENT_ADDRESS}")
     command = handshake.BootstrapSet(
         cluster_id, first.encode(), logged_renewal_ttl_ms, audit_full or AUDIT_FULL_OF_NEW_CLUSTERS
     )
@@ -108,18 +108,6 @@ def _refusal(
     if not isinstance(done, handshake.BootstrapDone):
         return "its reply was not a bootstrap response"
     return "" if done.accepted else done.why
-
-
-def _check_client_addresses(identities: list[handshake.BootstrapTell]) -> None:
-    """Raise BootstrapError if two nodes advertise the same client address, such as the default."""
-    first: dict[str, NodeId] = {}
-    for t in identities:
-        if t.client_address in first:
-            raise BootstrapError(
-                f"nodes {first[t.client_address]} and {t.node_id} both advertise the client address {t.client_address}: "
-                "give each its own client_address (use listen_host to choose where it listens)"
-            )
-        first[t.client_address] = t.node_id
 
 
 def ask_node(

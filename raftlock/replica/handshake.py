@@ -28,6 +28,8 @@ AUDIT_ASK = 70
 AUDIT_PART = 71
 VERSION_ASK = 72
 VERSION_TELL = 73
+PLEDGE_ASK = 74
+PLEDGE_TELL = 75
 ARRAY_MAX = 16
 """The longest array in a first frame.
 
@@ -106,6 +108,20 @@ class VersionTell(NamedTuple):
     state_machine_version_max: int
 
 
+class PledgeAsk(NamedTuple):
+    """[74]: asks an empty node which cluster it would help to form."""
+
+
+class PledgeTell(NamedTuple):
+    """[75, peers, pledge, state_machine_version_max]"""
+
+    peers: str
+    """The node's setting in its canonical spelling, or ""."""
+    pledge: str
+    """The ID of the only cluster that the node will help to form, or "" while it is free."""
+    state_machine_version_max: int
+
+
 class BootstrapDone(NamedTuple):
     """[69, ok, why]"""
 
@@ -178,6 +194,8 @@ type FirstFrame = (
     | AuditPart
     | VersionAsk
     | VersionTell
+    | PledgeAsk
+    | PledgeTell
     | None
 )
 _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
@@ -190,6 +208,8 @@ _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
     AUDIT_PART: (AuditPart, (int, int, bytes)),
     VERSION_ASK: (VersionAsk, ()),
     VERSION_TELL: (VersionTell, (int,)),
+    PLEDGE_ASK: (PledgeAsk, ()),
+    PLEDGE_TELL: (PledgeTell, (str, str, int)),
 }
 _FOUNDING = (PeerHello, BootstrapSet)
 _TRAILING_DEFAULTS: dict[type[Any], tuple[Any, ...]] = {

@@ -107,6 +107,14 @@ class DataDir:
         self.logged_renewal_ttl_ms = LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms
         self.audit_full = recovered.audit_full
         self.first_version = recovered.first_version
+        self.pledge = "" if self.cluster_id else store.pledge()
+        """The first cluster that this empty node agreed to form, or heard of. It helps to form no other."""
+
+    def set_pledge(self, cluster_id: str) -> None:
+        """Make a pledge durable, unless there is one already."""
+        if not self.pledge:
+            self.store.set_pledge(cluster_id)
+            self.pledge = cluster_id
 
     def set_cluster(self, message: BootstrapSet) -> None:
         """Make the first membership durable. The caller has checked that it lists this node."""

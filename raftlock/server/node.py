@@ -21,6 +21,7 @@ from raftlock.replica.effects import Effects
 from raftlock.replica.replica import Replica
 from raftlock.server.audit.shipper_process import ShippedFile, ShipperSupervisor, shipper_command
 from raftlock.server.audit.threads import AuditThreads
+from raftlock.server.bootstrap.self_bootstrap import SelfBootstrap
 from raftlock.server.config.exposure import mismatches, open_ports
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.reload import Reloader
@@ -78,6 +79,7 @@ class Node:
         self.log_throttle = LogThrottle()
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
+        self._self_bootstrap = SelfBootstrap(self, store, self._peer_listener.bootstrap)
         self._client_listener = ClientListener(self)
         self.meter = Meter()
         self._elections = Elections()
@@ -129,11 +131,14 @@ class Node:
                 logs.event(log, "insecure", level=logging.WARNING, ports=",".join(ports))
             if self._store.cluster_id is None:
                 logs.event(log, "waiting", why="no_cluster", incarnation=self._store.incarnation)
+                if self._config.peers:
+                    self._self_bootstrap.start()
             elif self._replica is None:
                 # The peer port is already open, so a bootstrap may have started the replica by now.
                 self.start_replica()
             await self._stopped.wait()
         finally:
+            self._self_bootstrap.stop()
             client_server.close()
             peer_server.close()
             self.reloader.stop()
@@ -313,6 +318,8 @@ class Node:
     def _check_advertised(self, membership: Membership) -> None:
         """Warn if the membership advertises other addresses for this node, as happens with a copied data directory."""
         self._membership = membership
+        if self._config.peers and (unlisted := membership.voters - self._config.peer_list.keys()):
+            self.log_throttle.warn("peers_outdated", unlisted=",".join(map(str, sorted(unlisted))))
         member = membership.get(NodeId(self._config.node_id))
         if member and member != self._member and member.incarnation == self._store.incarnation:
             self._member = member

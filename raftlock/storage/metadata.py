@@ -20,6 +20,7 @@ from raftlock_wire.membership import Membership, decode_membership
 IDENTITY = "identity"
 VOTES = ("vote-a", "vote-b")
 HALTED = "halted"
+PLEDGE = "pledge"
 _IDENTITY_MAGIC = b"RLIDENT1"
 _VOTE = struct.Struct(">8sQQQ")
 _VOTE_MAGIC = b"RLVOTE01"
@@ -28,6 +29,7 @@ _CRC = struct.Struct(">I")
 _MARK = struct.Struct(">QQ")
 MARK_OFFSET = _VOTE.size + _CRC.size
 _HALTED_SIZE_MAX = 4 << 10
+_PLEDGE_SIZE_MAX = 64
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,6 +126,18 @@ def read_halted(disk: Disk) -> str | None:
     if HALTED not in disk.list():
         return None
     return disk.pread(HALTED, 0, _HALTED_SIZE_MAX).decode(errors="replace").strip()
+
+
+def write_pledge(disk: Disk, cluster_id: str) -> None:
+    """Record the only cluster that this empty node may help to form."""
+    _replace(disk, PLEDGE, f"{cluster_id}\n".encode())
+
+
+def read_pledge(disk: Disk) -> str:
+    """Return the pledged cluster's ID, or "" if there is none. A damaged file matches no cluster."""
+    if PLEDGE not in disk.list():
+        return ""
+    return disk.pread(PLEDGE, 0, _PLEDGE_SIZE_MAX).decode(errors="replace").strip() or "unknown"
 
 
 class LogMark(NamedTuple):

@@ -28,8 +28,10 @@ from raftlock.storage.metadata import (
     VoteFile,
     read_halted,
     read_identity,
+    read_pledge,
     write_halted,
     write_identity,
+    write_pledge,
 )
 from raftlock.storage.snapshots import RECEIVING, SAVING, SnapshotFiles, SnapshotWriter
 from raftlock.storage.wal import PREFIX, REWRITE, SEGMENT_SIZE_MIN, SPARE, Wal
@@ -266,6 +268,16 @@ class Store:
         with disk_errors("writing the identity file"):
             write_identity(self._disk, joined)
         self._identity = joined
+
+    def pledge(self) -> str:
+        """Return what `set_pledge` recorded, or ""."""
+        with disk_errors("reading the pledge file"):
+            return read_pledge(self._disk)
+
+    def set_pledge(self, cluster_id: str) -> None:
+        """Record the only cluster that this empty node may help to form."""
+        with disk_errors("writing the pledge file"):
+            write_pledge(self._disk, cluster_id)
 
     # The log
 

@@ -81,6 +81,8 @@ def test_the_file_names_are_those_of_the_code() -> None:
         *metadata.VOTES,
         metadata.HALTED,
         metadata.HALTED + ".tmp",
+        metadata.PLEDGE,
+        metadata.PLEDGE + ".tmp",
         *(f"{name}.tmp" for name in metadata.VOTES),
         f"{wal.PREFIX}%016d{wal.SUFFIX}",
         f"{snapshots.PREFIX}%020d-%016d{snapshots.SUFFIX}",

@@ -1,9 +1,10 @@
 """HOST:PORT addresses in a node's configuration. No name is resolved here."""
 
 import re
+from collections.abc import Mapping
 
 from raftlock.transport.hosts import is_host, is_wildcard
-from raftlock_wire.limits import ADDRESS_SIZE_MAX
+from raftlock_wire.limits import ADDRESS_SIZE_MAX, MEMBERS_MAX, NODE_ID_MAX
 
 PORT_MAX = 65_535
 
@@ -30,3 +31,33 @@ def split_advertised(address: str) -> tuple[str, int]:
             'is a wildcard, which others cannot connect to: use the real address, and set listen_host = "0.0.0.0"'
         )
     return host, port
+
+
+def parse_nodes(text: str) -> dict[int, str]:
+    """Read ID=HOST:PORT entries, separated by commas or white space. Raise ValueError that names the wrong one."""
+    nodes: dict[int, str] = {}
+    entries = "=".join(part.strip() for part in text.split("=")).replace(",", " ").split()
+    if not 1 <= len(entries) <= MEMBERS_MAX:
+        raise ValueError(f"list 1 to {MEMBERS_MAX} nodes as ID=HOST:PORT")
+    for entry in entries:
+        match = re.fullmatch("([0-9]{1,20})=(.*)", entry)
+        if match is None:
+            raise ValueError(f"{entry!r} is not ID=HOST:PORT")
+        node_id, address = int(match[1]), match[2]
+        if not 1 <= node_id <= NODE_ID_MAX:
+            raise ValueError(f"{entry!r}: a node ID must be a number from 1 to {NODE_ID_MAX}")
+        try:
+            split_advertised(address)
+        except ValueError as error:
+            raise ValueError(f"{address!r} {error}") from error
+        if node_id in nodes:
+            raise ValueError(f"node {node_id} is listed twice")
+        if address in nodes.values():
+            raise ValueError(f"{address} is listed twice")
+        nodes[node_id] = address
+    return nodes
+
+
+def format_nodes(nodes: Mapping[int, str]) -> str:
+    """Return what `parse_nodes` reads, in one spelling for any order and spacing."""
+    return ",".join(f"{node_id}={address}" for node_id, address in sorted(nodes.items()))

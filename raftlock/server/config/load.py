@@ -7,7 +7,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raftlock.server.config.addresses import split_address
+from raftlock.server.config.addresses import parse_nodes, split_address
 from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
 from raftlock.transport.hosts import canonical, is_host
 
@@ -23,6 +23,7 @@ class ServerConfig:
     data_dir: Path
     client_address: str = "127.0.0.1:7401"
     peer_address: str = "127.0.0.1:7411"
+    peers: str = ""
     http_address: str = "127.0.0.1:7421"
     http: str = "on"
     http_hosts: str = ""
@@ -72,6 +73,10 @@ class ServerConfig:
                 problem = f"{pattern!r:.60} is not a host name (leave out the scheme and the port)"
                 raise ConfigError("http_hosts", problem)
         self._check_ports()
+        try:
+            _ = self.peer_list
+        except ValueError as error:
+            raise ConfigError("peers", str(error)) from error
         if self.tls_cert or self.tls_key or self.tls_ca or self.tls_client_ca:
             for name in ("tls_cert", "tls_key", "tls_ca"):
                 if not getattr(self, name):
@@ -148,6 +153,11 @@ class ServerConfig:
         if self.http == "on":
             found["http_address"] = split_address(self.http_address)
         return found
+
+    @property
+    def peer_list(self) -> dict[int, str]:
+        """Return the peer address of each node in `peers`."""
+        return parse_nodes(self.peers) if self.peers else {}
 
     @property
     def own_hosts(self) -> list[str]:

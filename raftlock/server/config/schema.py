@@ -153,6 +153,14 @@ SETTINGS = (
         doc="The address that the other nodes connect to. The node listens on it and advertises it.",
     ),
     Setting(
+        name="peers",
+        kind=str,
+        default="",
+        doc="The ID and peer address of every node, as 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT. Empty "
+        "nodes with the same list form a cluster once all of them are up. It does not change the "
+        "members of an existing cluster.",
+    ),
+    Setting(
         name="http_address",
         flag="--http",
         kind=str,

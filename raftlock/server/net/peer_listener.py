@@ -8,8 +8,10 @@ from typing import Protocol
 
 from raftlock.locks import KEYS_SINCE
 from raftlock.replica import handshake
+from raftlock.server.config.addresses import format_nodes
 from raftlock.server.data_dir import DataDir
 from raftlock.server.net.peers import SILENT, UNREAD, Peers, PeersHost
+from raftlock.storage import StorageError
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
 from raftlock_wire import limits
@@ -29,6 +31,9 @@ class PeerPortHost(PeersHost, Protocol):
 
     def bootstrap(self, message: handshake.BootstrapSet) -> str:
         """Accept a first membership. Return the reason for refusing, or ""."""
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the node."""
 
     def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
         """Queue the read of an audit segment part. Return whether it will be answered."""
@@ -100,6 +105,8 @@ class PeerListener:
                 self._send_identity(connection)
             case handshake.VersionAsk():
                 connection.send(handshake.encode(handshake.VersionTell(self._node.version_max)))
+            case handshake.PledgeAsk():
+                self._send_pledge(connection)
             case handshake.BootstrapSet():
                 self._handle_bootstrap(connection, message)
             case handshake.PeerHello():
@@ -138,6 +145,14 @@ class PeerListener:
             )
         )
 
+    def _send_pledge(self, connection: Connection) -> None:
+        peers = format_nodes(self._node.config.peer_list)
+        # A node that has joined a cluster since it gave its identity must not look free.
+        pledge = self._store.cluster_id or self._store.pledge
+        connection.send(
+            handshake.encode(handshake.PledgeTell(peers, pledge, self._node.version_max))
+        )
+
     def _handle_bootstrap(self, connection: Connection, message: handshake.BootstrapSet) -> None:
         store = self._store
         why = handshake.refuse_first(
@@ -147,10 +162,10 @@ class PeerListener:
             incarnation=store.incarnation,
             cluster_id=store.cluster_id,
         )
-        why = why or self._bootstrap(message)
+        why = why or self.bootstrap(message)
         connection.send(handshake.encode(handshake.BootstrapDone(not why, why)))
 
-    def _bootstrap(self, message: handshake.BootstrapSet) -> str:
+    def bootstrap(self, message: handshake.BootstrapSet) -> str:
         """Accept a first membership unless another cluster claims this node. Return the reason for refusing, or "".
 
         Otherwise a member whose disk was wiped could form a second cluster. Clients that know all the addresses would
@@ -163,6 +178,15 @@ class PeerListener:
                 f"{self._store.node_id}` on that cluster and then `raftlock members add`, or stop that cluster's nodes first"
             )
         return self._node.bootstrap(message)
+
+    def _note_claim(self, cluster_id: str) -> None:
+        """Remember that a cluster's member expected other data on this empty node."""
+        self._claimed = (cluster_id, asyncio.get_running_loop().time() + CLAIMED_S)
+        if self._node.config.peers:
+            try:
+                self._store.set_pledge(cluster_id)
+            except StorageError as error:
+                self._node.fail(error)
 
     def _audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> None:
         """Serve one audit segment part to a member. The connection carries nothing else."""
@@ -190,9 +214,9 @@ class PeerListener:
         )
         refusal = handshake.judge_hello(hello, store.callee(*known))
         if refusal is not None and store.cluster_id is None and refusal.reason == "membership":
-            self._claimed = (hello.cluster_id, asyncio.get_running_loop().time() + CLAIMED_S)
+            self._note_claim(hello.cluster_id)
         if refusal is None and store.cluster_id is None:
-            why = self._bootstrap(
+            why = self.bootstrap(
                 handshake.BootstrapSet(
                     hello.cluster_id,
                     hello.first_membership,

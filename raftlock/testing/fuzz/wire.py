@@ -291,6 +291,8 @@ def _first_seeds() -> list[bytes]:
             handshake.BootstrapSet(cluster, first, 60_000, "refuse_acquires", 7),
             handshake.VersionAsk(),
             handshake.VersionTell(7),
+            handshake.PledgeAsk(),
+            handshake.PledgeTell("1=h:1", cluster, 7),
             handshake.BootstrapDone(True, ""),
             handshake.AuditAsk(NodeId(1), "1" * 32, NodeId(2), cluster, 0, 7, 0),
             handshake.AuditPart(1, 300, b"RLAUDIT1"),

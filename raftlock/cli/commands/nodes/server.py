@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -17,13 +16,13 @@ from raftlock.cli.progress import Progress
 from raftlock.cli.server_flags import need_etcd_extra, read_config, settings_options
 from raftlock.cli.tls import tls
 from raftlock.server.config.access_file import read_access
-from raftlock.server.config.addresses import split_advertised
+from raftlock.server.config.addresses import parse_nodes
 from raftlock.server.config.exposure import check_exposure
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import SETTINGS, ConfigError, example
 from raftlock.server.config.variables import unread
 from raftlock.server.net.certificates import Certificates
-from raftlock_wire.limits import AUDIT_FULL_CHOICES, MEMBERS_MAX, NODE_ID_MAX
+from raftlock_wire.limits import AUDIT_FULL_CHOICES
 
 
 @click.command()
@@ -31,8 +30,8 @@ from raftlock_wire.limits import AUDIT_FULL_CHOICES, MEMBERS_MAX, NODE_ID_MAX
 def server(config_file: Path | None, **flags: Any) -> None:
     """Run one node, until SIGTERM or Ctrl-C.
 
-    A node with an empty data directory waits until `raftlock bootstrap` or `raftlock members add` makes it part of
-    a cluster. Every option can also be set in the --config file or in a RAFTLOCK_ environment variable; `raftlock
+    Nodes with empty data directories and the same --peers form a cluster once all of them are up. Otherwise an empty
+    node waits for `raftlock bootstrap` or `raftlock members add`. Every option can also be set in the --config file or in a RAFTLOCK_ environment variable; `raftlock
     config example` lists their names.
 
     To listen on anything but loopback, a node needs authentication: TLS between members, and API keys or client
@@ -182,6 +181,7 @@ def bootstrap(
 
     Start each node with `raftlock server`, then run this once, from any host that can reach their peer ports. If it
     fails part-way, repeat it with the same nodes. To add a node to an existing cluster, use `raftlock members add`.
+    Nodes with the `peers` setting do not need this command.
 
     \b
     Example:
@@ -216,28 +216,3 @@ def bootstrap(
         {"cluster_id": cluster_id, "nodes": list(listed)},
         f"cluster {cluster_id} has nodes {', '.join(map(str, listed))}",
     )
-
-
-def parse_nodes(text: str) -> dict[int, str]:
-    """Read ID=HOST:PORT entries, separated by commas or white space. Raise ValueError that names the wrong one."""
-    nodes: dict[int, str] = {}
-    entries = "=".join(part.strip() for part in text.split("=")).replace(",", " ").split()
-    if not 1 <= len(entries) <= MEMBERS_MAX:
-        raise ValueError(f"list 1 to {MEMBERS_MAX} nodes as ID=HOST:PORT")
-    for entry in entries:
-        match = re.fullmatch("([0-9]{1,20})=(.*)", entry)
-        if match is None:
-            raise ValueError(f"{entry!r} is not ID=HOST:PORT")
-        node_id, address = int(match[1]), match[2]
-        if not 1 <= node_id <= NODE_ID_MAX:
-            raise ValueError(f"{entry!r}: a node ID must be a number from 1 to {NODE_ID_MAX}")
-        try:
-            split_advertised(address)
-        except ValueError as error:
-            raise ValueError(f"{address!r} {error}") from error
-        if node_id in nodes:
-            raise ValueError(f"node {node_id} is listed twice")
-        if address in nodes.values():
-            raise ValueError(f"{address} is listed twice")
-        nodes[node_id] = address
-    return nodes

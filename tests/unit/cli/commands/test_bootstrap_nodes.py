@@ -3,8 +3,8 @@
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands.nodes.server import parse_nodes
 from raftlock.cli.main import main
+from raftlock.server.config.addresses import parse_nodes
 
 
 @pytest.mark.parametrize(

@@ -191,6 +191,7 @@ async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
         log_throttle=SimpleNamespace(warn=lambda *_, **__: None),
         meter=SimpleNamespace(peers_refused=Counter()),
         bootstrap=take,
+        config=SimpleNamespace(peers=""),
     )
     listener, _ = port_of(node, store)
     hello = handshake.PeerHello(

@@ -1,0 +1,1 @@
+"""How nodes with the same `peers` form a cluster by themselves."""

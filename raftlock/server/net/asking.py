@@ -1,0 +1,64 @@
+"""Asks a node on its peer port who it is, without blocking the event loop."""
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import AsyncIterator
+from typing import cast
+
+from raftlock.replica import handshake
+from raftlock.transport.dialer import Dialer
+from raftlock.transport.frames import frame
+from raftlock.transport.tls import HUNG_UP, why_of
+from raftlock_wire.errors import BadFrame
+from raftlock_wire.limits import HELLO_FRAME_SIZE_MAX
+
+ANSWER_TIMEOUT_S = 3.0
+_NOT_A_PEER_PORT = "it is not the peer port of a node"
+
+
+class NoAnswer(Exception):
+    """A node could not be asked. The text says why."""
+
+
+class Conversation:
+    """One connection to a peer port, so that all answers come from the same process."""
+
+    def __init__(self, transport: asyncio.WriteTransport, reader: asyncio.StreamReader) -> None:
+        self._transport, self._reader = transport, reader
+
+    async def ask[T](self, question: handshake.FirstFrame, expected: type[T]) -> T:
+        """Send a handshake request, and return its answer."""
+        self._transport.write(frame(handshake.encode(question)))
+        size = int.from_bytes(await self._reader.readexactly(4), "big")
+        if size > HELLO_FRAME_SIZE_MAX:
+            raise NoAnswer(_NOT_A_PEER_PORT)
+        answer = handshake.decode(await self._reader.readexactly(size))
+        if not isinstance(answer, expected):
+            raise NoAnswer(_NOT_A_PEER_PORT)
+        return answer
+
+
+@contextlib.asynccontextmanager
+async def conversation(
+    dialer: Dialer, address: str, tls: ssl.SSLContext | None
+) -> AsyncIterator[Conversation]:
+    """Connect to a peer port. Raise NoAnswer for any failure, or if the block outlasts `ANSWER_TIMEOUT_S`."""
+    reader = asyncio.StreamReader()
+    try:
+        async with asyncio.timeout(ANSWER_TIMEOUT_S):
+            transport = await dialer.connect(
+                lambda: asyncio.StreamReaderProtocol(reader), address, tls
+            )
+            writer = cast("asyncio.WriteTransport", transport)
+            try:
+                yield Conversation(writer, reader)
+            finally:
+                writer.abort()
+    except (asyncio.IncompleteReadError, ConnectionResetError) as error:
+        hint = "is it a peer port, with the same TLS settings and release as this node?"
+        raise NoAnswer(f"{HUNG_UP} ({hint})") from error
+    except OSError as error:
+        raise NoAnswer(why_of(error)) from error
+    except BadFrame as error:
+        raise NoAnswer(_NOT_A_PEER_PORT) from error
