@@ -8,6 +8,7 @@ import socket
 import ssl
 from collections.abc import Iterable
 
+from raftlock_wire.ids import JWT_PRINCIPAL_PREFIX
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
 PEM_SIZE_MAX = 16 << 20
@@ -139,6 +140,7 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
     """Return the name in the other side's certificate, or "" if it presented none.
 
     This is the first common or alternative name of a valid size, or else the certificate's SHA-256.
+    A name that would pass for a token's principal is skipped.
     """
     certificate = transport.get_extra_info("peercert")
     if not certificate:
@@ -147,7 +149,8 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
     names = [value for kind, value in subject if kind == "commonName"]
     names += [value for kind, value in certificate.get("subjectAltName", ()) if kind in NAME_TYPES]
     for name in names:
-        if isinstance(name, str) and 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX:
+        fits = isinstance(name, str) and 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX
+        if fits and not name.startswith(JWT_PRINCIPAL_PREFIX):
             return name
     import hashlib  # slow to load, and clients never get here
 

@@ -1,4 +1,4 @@
-"""The integer types that must not be mixed up. They cost nothing at run time."""
+"""Identifiers: the integer types that must not be mixed up, and the names of principals."""
 
 from typing import NewType
 
@@ -20,3 +20,6 @@ FencingToken = NewType("FencingToken", int)
 NO_NODE = NodeId(0)
 NO_TERM = Term(0)
 NO_INDEX = Index(0)
+
+JWT_PRINCIPAL_PREFIX = "jwt:"
+"""The name of every token's principal begins with this, and no other name does."""

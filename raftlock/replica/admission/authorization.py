@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks.operations import OPERATIONS, Permission
+from raftlock.replica.admission.principals import EVERYBODY, Issuer, WhoIndex, own_prefixes
 from raftlock_wire.answers import Answer, Forbidden
 from raftlock_wire.keys import NO_END, Delete, Put, parts_of
 from raftlock_wire.messages import ListBy
@@ -22,8 +23,6 @@ from raftlock_wire.requests import (
 )
 from raftlock_wire.status import Status
 
-EVERYBODY = "*"
-"""In a rule: any client that is accepted, even one without a name."""
 LOCK, READ, FORCE, MEMBERS = "lock", "read", "force", "members"
 MAY = (LOCK, READ, FORCE, MEMBERS)
 
@@ -59,14 +58,21 @@ class Rights(NamedTuple):
 class Access:
     """The contents of an access file. It is immutable: a reload creates a new one."""
 
-    def __init__(self, keys: Mapping[str, str], rules: Sequence[Rule]) -> None:
+    def __init__(
+        self, keys: Mapping[str, str], rules: Sequence[Rule], *, issuers: Sequence[Issuer] = ()
+    ) -> None:
         """`keys` maps the hexadecimal hash of each key to its owner's name."""
         self._keys = keys
         self.rules = rules
+        self.issuers = issuers
+        self._who = WhoIndex((rule.who, number) for number, rule in enumerate(rules))
+        self._granted: dict[tuple[int, ...], tuple[Rights, bool]] = {}
+        """By the rules that match: their rights, and whether those may have placeholders. It has at
+        most one item for each entry of a `who`, however many principals there are."""
 
     @property
     def names(self) -> list[str]:
-        """Return all names in the file, sorted, including those of certificates."""
+        """Return all names in the file, sorted, including those of certificates, and patterns."""
         named = {name for rule in self.rules for name in rule.who} - {EVERYBODY}
         return sorted(self.key_owners | named)
 
@@ -81,7 +87,22 @@ class Access:
 
     def rights(self, name: str) -> Rights:
         """Return what a client with this name may do. An empty name gets the rights of everybody."""
-        mine = [rule for rule in self.rules if name in rule.who or EVERYBODY in rule.who]
+        numbers = tuple(self._who.lookup(name))
+        if numbers not in self._granted:
+            rights = self.granted_to(name)
+            self._granted[numbers] = rights, any("{" in prefix for prefix in rights.read)
+        rights, has_placeholders = self._granted[numbers]
+        if not has_placeholders:
+            return rights
+        return rights._replace(
+            lock=own_prefixes(rights.lock, name),
+            read=own_prefixes(rights.read, name),
+            force=own_prefixes(rights.force, name),
+        )
+
+    def granted_to(self, name: str) -> Rights:
+        """Return the rights of a name or a pattern, with the placeholders as they are written."""
+        mine = [self.rules[number] for number in sorted(self._who.lookup(name))]
 
         def prefixes(*words: str) -> tuple[str, ...]:
             found = [b for rule in mine if not rule.may.isdisjoint(words) for b in rule.locks]

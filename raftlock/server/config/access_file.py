@@ -1,29 +1,37 @@
-"""Parses and reloads the access file, which holds API key hashes and access rules.
+"""Parses and reloads the access file, which holds API key hashes, token issuers and access rules.
 
 [keys]
 billing = "sha256:…"      # the key's hash, or a list of hashes during a rotation
 
 [[allow]]
-who = ["billing"]         # key names, certificate names, or "*"
+who = ["billing"]         # key names, certificate names, "jwt:ISSUER:*", or "*"
 may = ["lock"]
 locks = ["billing/"]      # name prefixes; all locks if omitted
 """
 
-import difflib
 import logging
 import re
 import secrets
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 from raftlock.replica.admission.authorization import MAY, Access, Rule, digest_of
+from raftlock.replica.admission.principals import PRINCIPAL, SUBJECT, issuer_and_subject
+from raftlock.server.config.access_fields import (
+    Wrong,
+    only_known,
+    problem_of_name,
+    tables_of,
+    texts_of,
+    who_of,
+)
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.toml_file import FILE_SIZE_MAX, parse
 from raftlock.server.config.watched_files import WatchedFiles
+from raftlock.server.identity.issuer_tables import issuers_of
 from raftlock.telemetry import logs
-from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
 log = logging.getLogger("raftlock.node")
 
@@ -92,27 +100,25 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
     if not content:
         # A file is briefly empty while it is rewritten. Accepting that would disconnect every client with a key.
         raise wrong("the file", "it is empty")
-    _only_known(content, ("keys", "allow"), "the file", wrong)
-    keys, allow = content.get("keys", {}), content.get("allow", [])
+    only_known(content, ("keys", "jwt", "allow"), "the file", wrong)
+    keys = content.get("keys", {})
     if not isinstance(keys, dict):
         raise wrong("keys", 'expected a table: write [keys], and below it NAME = "sha256:…"')
-    if not isinstance(allow, list) or not all(isinstance(rule, dict) for rule in allow):
-        raise wrong("allow", "expected an array of tables: begin each rule with [[allow]]")
+    allow = tables_of(content, "allow", wrong)
     owners: dict[str, str] = {}
     for name, raw in keys.items():
-        _check_name(name, f"keys.{name}", wrong)
+        if problem := problem_of_name(name):
+            raise wrong(f"keys.{name}", problem)
         for one in raw if isinstance(raw, list) else [raw]:
             digest = _digest(one, f"keys.{name}", wrong)
             if owners.setdefault(digest, name) != name:
                 raise wrong(f"keys.{name}", f"{owners[digest]} has the same key")
     rules = [_rule(rule, f"allow {number}", wrong) for number, rule in enumerate(allow, 1)]
-    return Access(owners, rules)
+    issuers = issuers_of(content, Path(where).parent, wrong)
+    return Access(owners, rules, issuers=issuers)
 
 
-_Wrong = Callable[[str, str], ConfigError]
-
-
-def _digest(raw: Any, place: str, wrong: _Wrong) -> str:
+def _digest(raw: Any, place: str, wrong: Wrong) -> str:
     """Return a key's hash in lower case. Errors never quote the value, which may be the key itself."""
     if isinstance(raw, dict):
         raise wrong(place, 'a name with dots needs quotes, as in "a.b" = "sha256:…"')
@@ -129,47 +135,33 @@ def _digest(raw: Any, place: str, wrong: _Wrong) -> str:
     return digest
 
 
-def _rule(raw: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
-    _only_known(raw, _RULE_FIELDS, place, wrong)
+def _rule(raw: Mapping[str, Any], place: str, wrong: Wrong) -> Rule:
+    only_known(raw, _RULE_FIELDS, place, wrong)
     for field in ("who", "may"):
         if field not in raw:
             raise wrong(place, f"{field} is missing")
-    fields = {}
-    for field, value in raw.items():
-        texts = [value] if isinstance(value, str) else value
-        if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
-            raise wrong(f"{place}, {field}", 'expected a list of strings, such as ["billing"]')
-        fields[field] = texts
-    for name in fields["who"]:
-        _check_name(name, f"{place}, who", wrong)
+    fields = {field: texts_of(value, f"{place}, {field}", wrong) for field, value in raw.items()}
+    who = who_of(fields["who"], f"{place}, who", wrong)
     may = [word.strip().lower() for word in fields["may"]]
     for word in may:
         if word not in MAY:
             raise wrong(f"{place}, may", f"{word!r} is not one of {', '.join(MAY)}")
-    for prefix in fields.get("locks", ()):
-        if "*" in prefix:
-            problem = f"{prefix!r} contains a *: write a plain prefix, without wildcards"
-            raise wrong(f"{place}, locks", problem)
     locks = tuple(fields.get("locks", ("",)))
-    return Rule(frozenset(fields["who"]), frozenset(may), locks)
+    for prefix in locks:
+        if problem := _problem_of_prefix(prefix, who):
+            raise wrong(f"{place}, locks", f"{prefix!r} {problem}")
+    return Rule(who, frozenset(may), locks)
 
 
-def _only_known(raw: Mapping[str, Any], known: Sequence[str], place: str, wrong: _Wrong) -> None:
-    for field, value in raw.items():
-        if field not in known:
-            if isinstance(value, str) and _DIGEST.fullmatch(value):
-                raise wrong(place, f"the key of {field!r} is misplaced: move its line below [keys]")
-            near = difflib.get_close_matches(field, known, 1)
-            hint = f"did you mean {near[0]}?" if near else f"the fields are {', '.join(known)}"
-            raise wrong(place, f"{field!r} is not known; {hint}")
-
-
-def _check_name(name: str, place: str, wrong: _Wrong) -> None:
-    if problem := problem_of_name(name):
-        raise wrong(place, problem)
-
-
-def problem_of_name(name: str) -> str:
-    """Return why a principal cannot have this name, or "" if it can."""
-    fits = 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX
-    return "" if fits else f"a name must be 1 to {PRINCIPAL_SIZE_MAX} bytes long"
+def _problem_of_prefix(prefix: str, who: frozenset[str]) -> str:
+    if "*" in prefix:
+        return "contains a *: write a plain prefix, without wildcards"
+    _, *afters = re.split(f"{re.escape(PRINCIPAL)}|{re.escape(SUBJECT)}", prefix)
+    if len(afters) > 1:
+        return "has more than one placeholder"
+    if afters and (not afters[0] or afters[0][0].isalnum()):
+        return "needs a separator such as / after its placeholder, or ann would get anna's locks"
+    issuers = {issuer_and_subject(entry)[0] for entry in who}
+    if SUBJECT in prefix and (len(issuers) > 1 or issuers & {"", "*"}):
+        return f"needs a `who` with tokens of one issuer only, since subjects are unique only there. {PRINCIPAL} works for any client"
+    return ""

@@ -8,8 +8,10 @@ import click
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, printable, warn
 from raftlock.cli.params import Text, UserPath, json_option
-from raftlock.replica.admission.authorization import EVERYBODY, Access, Rights, digest_of
-from raftlock.server.config.access_file import new_key, problem_of_name, read_access
+from raftlock.replica.admission.authorization import Access, Rights, digest_of
+from raftlock.replica.admission.principals import EVERYBODY, Issuer, is_pattern, issuer_and_subject
+from raftlock.server.config.access_fields import problem_of_name
+from raftlock.server.config.access_file import new_key, read_access
 from raftlock.server.config.schema import ConfigError
 
 
@@ -55,7 +57,7 @@ def access_key(name: str, as_json: bool) -> None:
 @click.argument("file", type=UserPath(exists=True, dir_okay=False, path_type=Path))
 @json_option
 def access_show(file: Path, as_json: bool) -> None:
-    """Validate an access file and list each client's permissions.
+    """Validate an access file and list its token issuers and each client's permissions.
 
     \b
     Examples:
@@ -70,15 +72,40 @@ def access_show(file: Path, as_json: bool) -> None:
         access = read_access(str(file))
     except ConfigError as error:
         raise click.UsageError(error.problem) from error
-    rights = {name: access.rights(name) for name in access.names}
-    rights[EVERYBODY] = access.rights("")
+    issuers = {f"{issuer.prefix}*": issuer for issuer in access.issuers}
+    rights = {
+        name: access.granted_to(name) if is_pattern(name) else access.rights(name)
+        for name in [*sorted({*access.names, *issuers}), EVERYBODY]
+    }
+    described = {name: found._asdict() for name, found in rights.items()}
     lines = []
     for name, found in rights.items():
         lines.append("everybody else" if name == EVERYBODY else printable(name))
+        if name in issuers:
+            lines += [f"  {printable(line)}" for line in _describe_issuer(issuers[name])]
+            described[name]["jwt"] = issuers[name]._asdict()
         lines += [f"  {printable(line)}" for line in _describe(found)]
-    emit(as_json, {name: found._asdict() for name, found in rights.items()}, "\n".join(lines))
-    for warning in _likely_typos(access):
+    emit(as_json, described, "\n".join(lines))
+    for warning in _likely_typos(access) + _names_without_effect(access):
         warn(warning)
+
+
+def _names_without_effect(access: Access) -> list[str]:
+    """Return warnings for entries that are meant for tokens, and match none.
+
+    These are not errors, so that removing an issuer takes effect even if its rules are left behind.
+    """
+    known = {"", "*", *(issuer.name for issuer in access.issuers)}
+    warnings = []
+    for name in access.names:
+        issuer, _ = issuer_and_subject(name)
+        if issuer not in known:
+            warnings.append(f"a rule names {name!r}, but no [[jwt]] table has the name {issuer!r}")
+        elif name.endswith("*") and not is_pattern(name):
+            warnings.append(
+                f"the * in {name!r} is literal: only names that begin with jwt: match by prefix"
+            )
+    return warnings
 
 
 def _likely_typos(access: Access) -> list[str]:
@@ -92,6 +119,14 @@ def _likely_typos(access: Access) -> list[str]:
         f"a rule names {name!r}, which has no key: did you mean {unnamed[near]!r}?"
         for name in sorted(named - access.key_owners)
         for near in difflib.get_close_matches(name.casefold(), unnamed, 1, 0.8)
+    ]
+
+
+def _describe_issuer(issuer: Issuer) -> list[str]:
+    audiences = " or ".join(issuer.audience)
+    return [
+        f"tokens  from {issuer.issuer} for {audiences}, named by {issuer.claim}",
+        f"keys    {issuer.jwks}",
     ]
 
 

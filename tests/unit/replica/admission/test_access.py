@@ -231,7 +231,7 @@ def test_a_file_is_read_as_people_write_it(tmp_path: Path, clean: str, typed: st
         (f"[keys]\na = 'sha256:{'a' * 64}'\nb = 'sha256:{'A' * 64}'", "keys.b: a has the same key"),
         (f"[[allow]]\nwho = []\nmay = []\na = 'sha256:{'0' * 64}'", "allow 1: the key of 'a' is misplaced: move its line below [keys]"),
         ("[kyes]", "the file: 'kyes' is not known; did you mean keys?"),
-        ("[allow]", "allow: expected an array of tables: begin each rule with [[allow]]"),
+        ("[allow]", "allow: expected an array of tables: begin each with [[allow]]"),
         ("[[allow]]\nwho = ['a']", "allow 1: may is missing"),
         ("[[allow]]\nmay = ['lock']", "allow 1: who is missing"),
         ("[[allow]]\nwho = 1\nmay = []", "allow 1, who: expected a list of strings, such as [\"billing\"]"),

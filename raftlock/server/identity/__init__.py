@@ -1,0 +1,1 @@
+"""Authentication with JWTs: the issuers, their keys, and the connections that rest on a token."""
