@@ -40,6 +40,7 @@ SECTIONS = {
         "bench": ("commands.cluster.bench:bench", "Measure the throughput and latency of a running cluster."),
     },
     "Nodes": {
+        "init": ("commands.nodes.init:init", "Write the certificates and configuration of a secure cluster."),
         "server": ("commands.nodes.server:server", "Run one node, until SIGTERM or Ctrl-C."),
         "bootstrap": ("commands.nodes.server:bootstrap", "Form a cluster from new, empty nodes."),
         "recover": ("commands.nodes.recover:recover", "Rebuild a cluster from one node after losing the quorum."),

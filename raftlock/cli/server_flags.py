@@ -10,7 +10,7 @@ import click
 
 from raftlock.cli.connection_flags import Inherited
 from raftlock.cli.params import Integer, UserPath, origin
-from raftlock.server.config.load import ServerConfig, config_from
+from raftlock.server.config.load import ServerConfig, anchored, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.server.config.toml_file import read_file
 
@@ -64,7 +64,7 @@ def read_config(config_file: Path | None, flags: dict[str, Any]) -> ServerConfig
     given = {name: value for name, value in flags.items() if value is not None}
     try:
         if config_file is not None:
-            in_file = read_file(config_file)
+            in_file = anchored(read_file(config_file), config_file, given)
         return config_from({**in_file, **given})
     except ConfigError as error:
         if config_file is not None and error.field in in_file and error.field not in given:

@@ -1,5 +1,6 @@
 """A node's validated configuration, including the checks that involve several settings."""
 
+import contextlib
 import difflib
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftlock.server.config.addresses import parse_nodes, split_address
 from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
+from raftlock.server.config.user_paths import expand
 from raftlock.transport.hosts import canonical, is_host
 
 if TYPE_CHECKING:
@@ -21,6 +23,7 @@ class ServerConfig:
 
     node_id: int
     data_dir: Path
+    relative_to: str = "cwd"
     client_address: str = "127.0.0.1:7401"
     peer_address: str = "127.0.0.1:7411"
     peers: str = ""
@@ -192,6 +195,22 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
     values = {name: known[name].parse(value) for name, value in values.items()}
     known["data_dir"].check(values["data_dir"])
     return ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
+
+
+def anchored(in_file: Mapping[str, Any], file: Path, given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a file's values, with its relative paths starting at its folder if `relative_to` says so."""
+    settings = {setting.name: setting for setting in SETTINGS}
+    values = dict(in_file)
+    if settings["relative_to"].parse({**in_file, **given}.get("relative_to")) != "config":
+        return values
+    # One link only: behind a Kubernetes volume's second one is a folder that each update deletes.
+    folder = (file.parent / file.readlink() if file.is_symlink() else file).absolute().parent
+    for name, value in in_file.items():
+        if name in settings and settings[name].path and isinstance(value, str) and value.strip():
+            # A path that `expand` rejects is left for `config_from` to report.
+            with contextlib.suppress(ValueError):
+                values[name] = str(folder / expand(value))
+    return values
 
 
 def check_tier(url: str, *, audit: str, put: PutOptions) -> None:

@@ -135,6 +135,14 @@ SETTINGS = (
         "first start and cannot be shared.",
     ),
     Setting(
+        name="relative_to",
+        kind=str,
+        choices=("cwd", "config"),
+        default="cwd",
+        doc="Where relative paths in the configuration file start: at the working directory, or at "
+        "the folder of that file.",
+    ),
+    Setting(
         name="client_address",
         flag="--client",
         kind=str,

@@ -1,0 +1,1 @@
+"""The files of a secure cluster, as `raftlock init` writes them."""

@@ -1,0 +1,97 @@
+"""The files that people read and edit: a node's configuration, the access file, the plan and `env.sh`."""
+
+import json
+import shlex
+from pathlib import Path
+
+from raftlock.admin.init.plan import Node, Plan
+from raftlock.replica.admission.authorization import MAY, digest_of
+from raftlock.transport.hosts import ip_of, is_loopback
+
+ADMIN = "admin"
+
+
+def _toml(value: object) -> str:
+    """Return a string, number, boolean or list of them as TOML, which spells these like JSON."""
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def node_config(plan: Plan, node: Node) -> str:
+    """Return a node's raftlock.toml."""
+    client, peer, http = node.addresses
+    listen = ""
+    # On its own machine a name often resolves to a loopback address, where nobody else could connect.
+    if ip_of(node.host) is None and not is_loopback(node.host):
+        http = f"0.0.0.0:{node.ports[2]}"
+        listen = 'listen_host = "0.0.0.0"  # on an IPv6 network "::", and [::] in http_address\n'
+    peers = "".join(f"  {other.id}={other.addresses[1]}\n" for other in plan.nodes)
+    return f'''\
+# The configuration of raftlock node {node.id}. `raftlock config example` describes every setting.
+node_id = {node.id}
+relative_to = "config"  # paths start at this file's folder
+data_dir = {_toml(plan.data_dir)}
+
+client_address = "{client}"
+peer_address = "{peer}"
+http_address = "{http}"
+{listen}
+# Empty nodes form the cluster once all of these are up.
+peers = """
+{peers}"""
+
+tls_cert = "node.pem"
+tls_key = "node.key"
+tls_ca = "ca.pem"
+{"" if plan.mtls else "# "}tls_client_ca = "client-ca.pem"  # requires a certificate from every client
+access = "access.toml"
+'''
+
+
+def access_file(admin_key: str) -> str:
+    """Return an access file that allows the administrator everything, and others nothing."""
+    return f"""\
+# Who may do what. Edit the copy in the administrator's folder, then copy it to every node.
+# `raftlock access key NAME` creates a key, and prints its line for [keys].
+
+[[allow]]
+who = ["{ADMIN}"]
+may = {_toml(MAY)}
+
+[keys]
+{ADMIN} = "sha256:{digest_of(admin_key)}"
+"""
+
+
+def plan_file(plan: Plan) -> str:
+    """Return the plan as TOML."""
+    lines = ["# What `raftlock init` needs for --renew and --add. Nodes do not read this file."]
+    lines += [
+        f"{name} = {_toml(getattr(plan, name))}"
+        for name in plan.__struct_fields__
+        if name != "nodes"
+    ]
+    for node in plan.nodes:
+        lines += ["", "[[nodes]]"]
+        lines += [f"{name} = {_toml(getattr(node, name))}" for name in node.__struct_fields__]
+    return "\n".join(lines) + "\n"
+
+
+def environment(plan: Plan, folder: Path, *, has_key: bool) -> str:
+    """Return a script that points a shell at the cluster, with the credentials in its own folder."""
+    endpoints = ",".join(node.addresses[0] for node in plan.nodes)
+    key = f'export RAFTLOCK_ACCESS_KEY_FILE="$raftlock_folder/{ADMIN}.apikey"\n' if has_key else ""
+    certificate = 'RAFTLOCK_TLS_CERT="$raftlock_folder/client.pem" RAFTLOCK_TLS_KEY="$raftlock_folder/client.key"'
+    return f"""\
+# Points `raftlock` and `Client.from_env()` at the cluster. Load it with: . ./env.sh
+# Start nodes from another shell, because these variables would override their TLS settings.
+# bash and zsh say where this file is. Other shells use the place where it was written.
+raftlock_folder=${{BASH_SOURCE:-$0}}
+case $raftlock_folder in
+env.sh | */env.sh) raftlock_folder=$(CDPATH='' cd -- "$(dirname -- "$raftlock_folder")" >/dev/null && pwd) ;;
+*) raftlock_folder={shlex.quote(str(folder.absolute()))} ;;
+esac
+export RAFTLOCK_ENDPOINTS={shlex.quote(endpoints)}
+export RAFTLOCK_TLS_CA="$raftlock_folder/ca.pem"
+{key}{"" if plan.mtls or not has_key else "# "}export {certificate}
+unset raftlock_folder
+"""

@@ -1,0 +1,238 @@
+"""`raftlock init`: writes, extends and renews the files of a secure cluster."""
+
+import contextlib
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftlock.cli.output import emit, fail, printable
+from raftlock.cli.params import Integer, Text, UserPath, json_option
+
+if TYPE_CHECKING:
+    from raftlock.admin.init.folders import Folders
+    from raftlock.admin.init.plan import Node, Plan
+
+
+@click.command()
+@click.option(
+    "--nodes",
+    metavar="HOST[:PORT],…",
+    help="Create a cluster with nodes on these hosts. PORT is the client port, 7401 by default; the peer and HTTP ports "
+    "are 10 and 20 higher. A repeated host gets the next free ports.",
+)
+@click.option(
+    "--add",
+    metavar="[ID=]HOST[:PORT]",
+    help="Write the folder of a new node, or with an existing ID, of a replacement.",
+)
+@click.option(
+    "--add-client", metavar="NAME", help="Write a folder with a client certificate, for mTLS."
+)
+@click.option("--renew", is_flag=True, help="Replace every certificate and its key. The CAs stay.")
+@click.option(
+    "--out",
+    required=True,
+    type=UserPath(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="The directory that holds the folders.",
+)
+@click.option(
+    "--extra-names",
+    multiple=True,
+    metavar="NAME,…",
+    help="More names or IP addresses for every node's certificate, such as a load balancer's. *.example.com is allowed.",
+)
+@click.option(
+    "--days", type=Integer(1), help="How long certificates are valid. Default: 365, or as before."
+)
+@click.option(
+    "--data-dir",
+    type=Text(),
+    metavar="PATH",
+    help="Where each node keeps its data. Default: data, in its folder.",
+)
+@click.option("--mtls", is_flag=True, help="Require a certificate from every client.")
+@json_option
+def init(
+    nodes: str | None,
+    add: str | None,
+    add_client: str | None,
+    renew: bool,
+    out: Path,
+    extra_names: tuple[str, ...],
+    days: int | None,
+    data_dir: str | None,
+    mtls: bool,
+    as_json: bool,
+) -> None:
+    """Write the certificates and configuration of a secure cluster.
+
+    Each node gets a folder to copy to its machine. Once all nodes are started, they form the cluster. The folder
+    `admin` has the administrator's API key and the keys of the CAs: keep it private, and off the nodes. Existing
+    folders are never overwritten.
+
+    \b
+    Examples:
+      raftlock init --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --out cluster
+      raftlock init --renew --out cluster
+      raftlock init --add 10.0.0.4 --out cluster
+
+    \b
+    Exit codes:
+      0   success
+      1   a folder exists already, or a file cannot be read or written
+      2   invalid options
+    """
+    # Imported here, so that --help works in a client-only installation.
+    from raftlock.admin.init.folders import Folders
+    from raftlock.admin.init.plan import InitError, Plan, parse_client
+
+    if [nodes is not None, add is not None, add_client is not None, renew].count(True) != 1:
+        raise click.UsageError("give exactly one of --nodes, --add, --add-client and --renew")
+    if nodes is None and (mtls or data_dir is not None):
+        raise click.UsageError("--mtls and --data-dir apply only to a new cluster, with --nodes")
+    try:
+        if nodes is not None:
+            plan = _with_options(Plan(data_dir=_data_dir(data_dir), mtls=mtls), extra_names, days)
+            with _option("--nodes"):
+                plan, _ = plan.with_nodes(nodes)
+            folders = Folders.create(out, plan)
+            names, text = _created(folders)
+        else:
+            folders = Folders.open(out)
+            folders.plan = _with_options(folders.plan, extra_names, days)
+            if add is not None:
+                names, text = _add(folders, add)
+            elif add_client is not None:
+                with _option("--add-client"):
+                    name = parse_client(add_client)
+                names, text = _add_client(folders, name)
+            else:
+                names, text = _renew(folders)
+    except InitError as error:
+        fail(str(error))
+    except OSError as error:
+        fail(f"{error.filename or out}: {error.strerror}")
+    assert folders.expiry is not None
+    values = {"folders": [str(out / name) for name in names], "expires": folders.expiry.isoformat()}
+    expires = f"The certificates expire on {folders.expiry:%Y-%m-%d}. To renew them: raftlock init --renew --out {_path(out)}"
+    emit(as_json, values, f"{text}\n\n{expires}")
+
+
+@contextlib.contextmanager
+def _option(flag: str) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise click.UsageError(f"{flag}: {error}") from error
+
+
+def _data_dir(text: str | None) -> str:
+    from raftlock.server.config.user_paths import expand
+
+    if text is None:
+        return "data"
+    with _option("--data-dir"):
+        if Path(expand(text)) == Path():
+            raise ValueError("name a directory that holds nothing but the node's data")
+    # Not expanded: `~` means the home directory on the node.
+    return text.strip()
+
+
+def _with_options(plan: Plan, extra_names: tuple[str, ...], days: int | None) -> Plan:
+    from msgspec.structs import replace
+
+    from raftlock.admin.init.plan import DAYS_MAX, parse_names
+
+    if days is not None and days > DAYS_MAX:
+        raise click.UsageError(f"--days: at most {DAYS_MAX}, because the CAs last ten years")
+    with _option("--extra-names"):
+        names = parse_names(",".join(extra_names), plan.extra_names)
+    return replace(plan, extra_names=names, days=days or plan.days)
+
+
+def _path(path: Path) -> str:
+    """Return a path as it is typed in a shell."""
+    return printable(shlex.quote(str(path)))
+
+
+def _describe(out: Path, nodes: list[Node] | tuple[Node, ...]) -> tuple[list[str], str]:
+    """Return the nodes' folders, and a line for each."""
+    from raftlock.admin.init.folders import node_folder
+
+    names = [node_folder(node) for node in nodes]
+    return names, "\n".join(
+        "  {}  for {} (client port {}, peer {}, HTTP {})".format(
+            _path(out / name), node.host, *node.ports
+        )
+        for name, node in zip(names, nodes, strict=True)
+    )
+
+
+def _created(folders: Folders) -> tuple[list[str], str]:
+    out = folders.out
+    names, lines = _describe(out, folders.plan.nodes)
+    text = f"""\
+Wrote:
+{lines}
+  {_path(out / "admin")}  for you. It has the keys of the CAs: keep it private, and off the nodes.
+
+Next, copy each node's folder to its machine and start the node there:
+  raftlock server --config {names[0]}/raftlock.toml
+When all are up, they form the cluster. Then, here:
+  . {_path(out / "admin" / "env.sh")}
+  raftlock status"""
+    return [*names, "admin"], text
+
+
+def _add(folders: Folders, entries: str) -> tuple[list[str], str]:
+    before = folders.plan
+    with _option("--add"):
+        plan, new = before.with_nodes(entries, replace=True)
+    folders.add_nodes(plan, new)
+    names, lines = _describe(folders.out, new)
+    steps = []
+    for node in new:
+        if any(old.id == node.id for old in before.nodes):
+            steps.append(f'  raftlock members remove {node.id} --reason "replaced"')
+        peer = shlex.quote(node.addresses[1])
+        steps.append(f'  raftlock members add {peer} --promote --reason "new node"')
+    text = f"""\
+Wrote:
+{lines}
+
+Next, copy the folder to its machine and start the node there, with an empty data directory:
+  raftlock server --config {names[0]}/raftlock.toml
+Then, here:
+  . {_path(folders.out / "admin" / "env.sh")}
+{"\n".join(steps)}"""
+    if plan.nodes != before.nodes:
+        text += f"\nCopy `peers` from {names[0]}/raftlock.toml into the other nodes' configuration."
+        if len(before.nodes) == 1:
+            text += " Do this first, and restart the node."
+    return names, text
+
+
+def _add_client(folders: Folders, name: str) -> tuple[list[str], str]:
+    from raftlock.admin.init.folders import client_folder
+
+    folders.add_client(name)
+    folder = client_folder(name)
+    text = f"""\
+Wrote {_path(folders.out / folder)}. Give it to the client, and add a rule with who = ["{name}"] to the access file.
+Nodes ask for the certificate only if `tls_client_ca` is set."""
+    return [folder], text
+
+
+def _renew(folders: Folders) -> tuple[list[str], str]:
+    names = folders.renew()
+    text = f"""\
+Renewed {", ".join(names)} in {_path(folders.out)}.
+
+Next, copy node.pem and node.key from each node's folder to its machine. Nodes load them within ten seconds, without a restart."""
+    if folders.plan.clients:
+        text += "\nGive each client its client.pem and client.key."
+    return names, text
