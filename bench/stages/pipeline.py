@@ -59,7 +59,9 @@ class Pipeline:
         self.table, self._follower = LockTable(), LockTable()
         self.now_us = self._index = 0
         self._outbox = Outbox()
-        self._leadership = Leadership(self._outbox, None, audit_full="refuse_acquires")
+        self._leadership = Leadership(
+            self._outbox, None, cluster_id="bench", audit_full="refuse_acquires"
+        )
         self._origins = [
             ClientConnection(
                 node=NodeId(0), conn_id=c, principal="", address=f"10.0.0.1:{50_000 + c}"

@@ -28,6 +28,7 @@ BESIDE_THE_CODE = {
     "raftlock/ARCHITECTURE.md": "reference/architecture.md",
     "raftlock/storage/FORMAT.md": "reference/storage-format.md",
     "raftlock/audit/FORMAT.md": "reference/audit-format.md",
+    "raftlock/admin/backup/FORMAT.md": "reference/backup-format.md",
     "jepsen-style/README.md": "reference/chaos.md",
     "tests/RULES.md": "reference/rules.md",
     "CONTRIBUTING.md": "reference/contributing.md",

@@ -89,6 +89,7 @@ nav:
       - Protocol: reference/protocol.md
       - Storage format: reference/storage-format.md
       - Audit format: reference/audit-format.md
+      - Backup format: reference/backup-format.md
       - Changelog: reference/changelog.md
   - Develop:
       - Contributing: reference/contributing.md

@@ -1,6 +1,6 @@
-"""Disaster recovery: builds a new one-node cluster from one data directory of a cluster that lost its quorum.
+"""Disaster recovery: builds a new one-node cluster from a data directory or a backup of a lost one.
 
-The new directory starts from the old one's state. Its first log entry ends all locks and sessions,
+The new directory starts from the old cluster's state. Its first log entry ends all locks and sessions,
 raises the fencing tokens above every old one (T2), and refuses acquires for as long as an old
 holder may still believe that it holds its lock.
 """
@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftlock.audit.query.rows import iso
 from raftlock.locks import LockTable, UnknownVersion
+from raftlock.locks.queries import ttl_slices
 from raftlock.replica.disk.jobs import load_snapshot
 from raftlock.replica.leader.batcher import alone
 from raftlock.storage import Disk, Recovered, Store, StoreConfig
@@ -18,7 +19,7 @@ from raftlock.storage.errors import disk_errors
 from raftlock.storage.metadata import read_identity
 from raftlock.storage.wal import SEGMENT_SIZE_MIN
 from raftlock_wire.entry import Entry, EntryKind, HardState, Write
-from raftlock_wire.ids import NO_NODE, Index, Term
+from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
 from raftlock_wire.limits import LOGGED_RENEWAL_TTL_MS_DEFAULT
 from raftlock_wire.membership import Member, cluster_id_of, decode_membership, membership
 from raftlock_wire.requests import Recover
@@ -34,18 +35,24 @@ MONTH_US = 30 * 86_400_000_000
 
 
 class CannotRecover(Exception):
-    """The old directory cannot be recovered, or not yet. The message says why."""
+    """The old state cannot be recovered, or not yet. The message says why."""
 
 
 class Old(NamedTuple):
-    """The state of the old directory, with its whole log applied."""
+    """What is known of the old cluster, which may have gone on running long after this state."""
 
-    recovered: Recovered
     table: LockTable
+    longest_ttl_ms: int
+    """Of the locks, sessions and leases that it had."""
     term: Term
     """The highest term of any entry or vote."""
+    node_id: NodeId
     member: Member | None
-    """This node's entry in the last membership."""
+    """That node's entry in the last membership. A backup belongs to no node, and has none."""
+    logged_renewal_ttl_ms: int
+    audit_full: str
+    last_seen: str
+    """What `table.wall_us` is the time of, for messages."""
 
 
 class NewCluster(NamedTuple):
@@ -79,11 +86,16 @@ def read_old(disk: Disk) -> Old:
         )
     last_term = recovered.entries[-1].term if recovered.entries else Term(0)
     listed = decode_membership(members) if members else recovered.first_membership
+    known_ms = recovered.logged_renewal_ttl_ms
     return Old(
-        recovered,
-        table,
-        max(recovered.hard_state.term, last_term),
-        listed.get(identity.node_id) if listed is not None else None,
+        table=table,
+        longest_ttl_ms=max(chain.from_iterable(ttl_slices(table)), default=0),
+        term=max(recovered.hard_state.term, last_term),
+        node_id=recovered.node_id,
+        member=listed.get(identity.node_id) if listed is not None else None,
+        logged_renewal_ttl_ms=LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms,
+        audit_full=recovered.audit_full,
+        last_seen="the last log entry",
     )
 
 
@@ -108,12 +120,10 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
     two clients could then hold one lock.
     """
     table = old.table
-    sessions = (session.ttl_ms for session in table.sessions if not session.ended)
-    locks = (grant.ttl_ms for grant in chain.from_iterable(table.grants.slices()))
-    longest_ms = max(chain(sessions, locks), default=0)
-    if longest_ms * 1_000 > longest_us:
+    # The old state can only refute the assertion: a longer TTL may have been granted after it.
+    if old.longest_ttl_ms * 1_000 > longest_us:
         raise CannotRecover(
-            f"it has a lock or session with a TTL of {longest_ms / 1e3:g} s, which is longer than --longest-ttl"
+            f"it has a lock or session with a TTL of {old.longest_ttl_ms / 1e3:g} s, which is longer than --longest-ttl"
         )
     # If the old cluster was itself recovered, it may still be waiting out leases that are no longer
     # in its table.
@@ -125,6 +135,19 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
             f"its node was still running at {iso(table.wall_us)}, which is after the time given by --old-stopped-at"
         )
     return max(0, wait_us - (now_us - stopped_us))
+
+
+def check_clock(old: Old, *, token_floor: int, wall_us: int) -> None:
+    """Raise CannotRecover if neither this machine's clock nor the operator bounds the old tokens."""
+    table = old.table
+    # With the clock behind the old state, that state's age cannot bound the tokens issued since.
+    if wall_us < table.wall_us and token_floor <= table.token:
+        behind_s = (table.wall_us - wall_us) / 1e6
+        raise CannotRecover(
+            f"this machine's clock is {behind_s:.0f} s behind {old.last_seen}. Correct the clock, because new tokens "
+            "start from it. If it is correct, an old leader's clock was ahead: give a token above all that the old cluster issued. "
+            f"--token-floor {table.token + MONTH_US} is safe if that cluster ran for less than 30 days after {old.last_seen}"
+        )
 
 
 def begin(
@@ -143,19 +166,11 @@ def begin(
     new holders overlap.
     """
     table = old.table
+    check_clock(old, token_floor=token_floor, wall_us=wall_us)
     if wall_us < table.wall_us:
-        # With the clock behind the log, the entry's age cannot bound the tokens that other nodes
-        # have issued since. The operator must give a floor.
-        if token_floor <= table.token:
-            behind_s = (table.wall_us - wall_us) / 1e6
-            raise CannotRecover(
-                f"this machine's clock is {behind_s:.0f} s behind the last log entry. Correct the clock, because new tokens "
-                "start from it. If it is correct, an old leader's clock was ahead: give a token above all that the old cluster issued. "
-                f"--token-floor {table.token + MONTH_US} is safe if that cluster ran for less than 30 days after this directory's last entry"
-            )
         wall_us = table.wall_us
         table.session_counter = max(table.session_counter, token_floor)
-    node_id, incarnation = old.recovered.node_id, secrets.token_hex(16)
+    node_id, incarnation = old.node_id, secrets.token_hex(16)
     Store.format(disk, node_id=node_id, incarnation=incarnation)
     store, _ = Store.open(disk, node_id=node_id, config=_SMALL)
     first = membership([Member(node_id, incarnation, peer_address, client_address)])
@@ -164,8 +179,8 @@ def begin(
     # this node never saw would mistake a new session's lock for its own, and release it (R9).
     table.session_counter = max(table.session_counter, wall_us)
     _save(store, table, old.term, first.encode())
-    # Other nodes may have issued tokens after this node's last entry, but fewer than one per
-    # microsecond.
+    # The old cluster, or an earlier recovery from the same state, may have issued tokens since, but
+    # fewer than one per microsecond.
     floor = max(token_floor, table.token + 1 + wall_us - table.wall_us, wall_us)
     # 0 records in the audit log that the operator accepted an overlap.
     refuse_until_us = 0 if refuse_us is None else table.stamp_us + refuse_us
@@ -173,14 +188,13 @@ def begin(
     entry = Entry(index, term, EntryKind.BATCH, table.stamp_us, wall_us, alone(command))
     store.write([Write(1, HardState(term, NO_NODE), (entry,))])
     store.seal()
-    known_ms = old.recovered.logged_renewal_ttl_ms
     cluster_id = cluster_id_of(first)
     # This comes last: no node starts on a directory without it, so an interrupted recovery is safe.
     store.set_cluster(
         cluster_id=cluster_id,
         membership=first,
-        logged_renewal_ttl_ms=LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms,
-        audit_full=old.recovered.audit_full,
+        logged_renewal_ttl_ms=old.logged_renewal_ttl_ms,
+        audit_full=old.audit_full,
     )
     store.close()
     return NewCluster(cluster_id, index, floor)

@@ -53,6 +53,7 @@ class Permission(Enum):
     MEMBERS = auto()
     SETTINGS = auto()
     RECOVERY = auto()
+    BACKUP = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +134,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
                                since=SETTINGS_SINCE),
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
                                since=RECOVERY_WAIT_SINCE),
+    r.ReadBackup:    Operation(READ, P.BACKUP, sheddable=True),
 
     r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys,
                                sheddable=True, grows=True, since=KEYS_SINCE),

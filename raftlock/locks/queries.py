@@ -1,14 +1,16 @@
-"""What the table answers of one grant without changing: renewals and checks."""
+"""What the table answers about leases without changing: renewals, checks and TTLs."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
+from itertools import batched
 
 from msgspec.structs import asdict
 
 from raftlock.locks.model import Grant
 from raftlock.locks.state import State
+from raftlock.locks.store.grants import SLICE_LEASES
 from raftlock_wire.answers import (
     Answer,
     Checked,
@@ -114,3 +116,14 @@ def check(state: State, request: Check) -> Answer:
         return not_held(state, request, grant)
     status = Status.OFFERED if grant.offer else Status.OK
     return Checked(id=request.id, status=int(status), rev=grant.rev)
+
+
+def ttl_slices(state: State) -> Iterator[list[int]]:
+    """Yield the TTLs of all sessions, locks and leases, a few at a time.
+
+    The state may change in between. One that exists throughout is not missed.
+    """
+    for sessions in batched(state.sessions, SLICE_LEASES, strict=False):
+        yield [0 if session.ended else session.ttl_ms for session in sessions]
+    for grants in state.grants.slices():
+        yield [grant.ttl_ms for grant in grants]

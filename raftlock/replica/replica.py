@@ -88,7 +88,9 @@ class Replica:
         self.clock = LeaseClock()
         self._effects = Effects()
         self.outbox = Outbox()
-        self.leadership = Leadership(self.outbox, counters, audit_full=config.audit_full)
+        self.leadership = Leadership(
+            self.outbox, counters, cluster_id=config.cluster_id, audit_full=config.audit_full
+        )
         self.clients = Clients(
             node_id=config.node_id, cluster_id=config.cluster_id, outbox=self.outbox
         )
@@ -422,6 +424,7 @@ class Replica:
         leads = self.leadership.serves_from is not None
         if leads:
             self.leadership.begin_turn(applier.table, stamp_us)
+            self.leadership.backups.begin_turn(stamp_us, wall_us)
         self.admission.turn(stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
         is_tick = now_us >= self.ticks.due_us

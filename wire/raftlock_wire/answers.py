@@ -248,6 +248,19 @@ class RecoveryWait(Answer, kw_only=True):
     remaining_ms: int
 
 
+type BackupKey = tuple[bytes, bytes, int, int, int]
+"""(key, value, create revision, mod revision, version)"""
+
+
+class BackupPage(Answer, kw_only=True):
+    values: Mapping[str, int | str]
+    settings: Mapping[str, int | str]
+    keys: Sequence[BackupKey]
+    done: int
+    total: int
+    cursor: str
+
+
 # Renewals
 
 

@@ -251,6 +251,7 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "after": _or_nil(_cursor),
     },
     Op.WATCH_ACK: {"watch": _number, "more": _boolean},
+    Op.BACKUP: {"cursor": _text(0, limits.CURSOR_SIZE_MAX)},
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 

@@ -241,6 +241,15 @@ KEY_WATCH_BATCH_SIZE = 256 << 10
 KEY_WATCH_WINDOW_SIZE = 1 << 20
 """After this many bytes of events, a connection gets no more until it has acknowledged them."""
 
+# Backups
+BACKUPS_MAX = 2
+"""Backups that a leader serves at one time. Each may keep a whole key space in memory."""
+BACKUP_IDLE_MS = 10_000
+"""A backup whose next page is not requested for this long is forgotten."""
+BACKUP_PAGE_MAX = 1_000
+BACKUP_PAGE_SIZE_MAX = 256 << 10
+"""A page also ends after this many bytes of keys and values."""
+
 # HTTP
 HTTP_BODY_SIZE_MAX = 256 << 10
 """Room for 64 names of the largest size with every byte written as a JSON escape."""

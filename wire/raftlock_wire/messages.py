@@ -53,6 +53,8 @@ class Op(IntEnum):
     WATCH = 27
     WATCH_ACK = 28
     """Ask for a watch's next changes, or close it."""
+    BACKUP = 31
+    """A page of what a recovery needs."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32

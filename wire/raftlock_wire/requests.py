@@ -353,6 +353,11 @@ class ShortenRecoveryWait(Request, tag=int(Op.SHORTEN_RECOVERY_WAIT)):
     reason: str
 
 
+class ReadBackup(Request, tag=int(Op.BACKUP)):
+    cursor: str
+    """Empty to begin a backup."""
+
+
 # The key space. `keys` has the operations and the answers.
 
 

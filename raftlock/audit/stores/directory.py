@@ -15,11 +15,12 @@ class FileStore:
     """An `ObjectStore` in a directory.
 
     New files are private to the user, as segments are. If the root has the setgid bit, its group
-    gets the same access to them as it has to the root.
+    gets the same access to them as it has to the root, unless the store is `private`.
     """
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, *, private: bool = False) -> None:
         self.root = root
+        self._private = private
         self.url = root.as_uri().removesuffix("/") + "/"
 
     def put_new(self, key: str, data: bytes) -> bool:
@@ -29,7 +30,7 @@ class FileStore:
 
         target = self.root / key
         try:
-            group = self._group_bits()
+            group = 0 if self._private else self._group_bits()
             _make_directory(target.parent, 0o700 | group)
             # The successor of a killed shipper writes the same object, and so cleans up here.
             remove_abandoned(target.parent)

@@ -51,6 +51,10 @@ class KeySpace:
         keys = self.by_key.irange(key, end, inclusive=(True, False), reverse=reverse)
         return map(self.by_key.__getitem__, keys)
 
+    def unordered(self) -> list[KeyValue]:
+        """Return all keys in any order, which is many times faster than in theirs."""
+        return list(dict.values(self.by_key))
+
     def keys_of(self, lease: int) -> list[bytes]:
         """Return the keys of a lease, in order."""
         return sorted(self._attached.get(lease, ()))

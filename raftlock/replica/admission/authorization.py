@@ -24,7 +24,8 @@ from raftlock_wire.requests import (
 from raftlock_wire.status import Status
 
 LOCK, READ, FORCE, MEMBERS = "lock", "read", "force", "members"
-MAY = (LOCK, READ, FORCE, MEMBERS)
+BACKUP = "backup"
+MAY = (LOCK, READ, FORCE, MEMBERS, BACKUP)
 
 
 class Rule(NamedTuple):
@@ -43,6 +44,7 @@ class Rights(NamedTuple):
     read: tuple[str, ...]
     force: tuple[str, ...]
     members: bool
+    backup: bool = False
 
     @property
     def locks_all(self) -> bool:
@@ -114,6 +116,7 @@ class Access:
             read=prefixes(LOCK, READ, FORCE),
             force=prefixes(FORCE),
             members=any(MEMBERS in rule.may for rule in mine),
+            backup=any(BACKUP in rule.may for rule in mine),
         )
 
 
@@ -217,6 +220,7 @@ _CHECKS: Mapping[Permission, tuple[_Check, str]] = {
     ),
     Permission.MEMBERS: (lambda _, rights, __: rights.members, "change the members"),
     Permission.SETTINGS: (lambda _, rights, __: rights.members, "change the settings"),
+    Permission.BACKUP: (lambda _, rights, __: rights.backup, "take a backup"),
     Permission.RECOVERY: (
         lambda _, rights, __: rights.members,
         "shorten the wait after a recovery",

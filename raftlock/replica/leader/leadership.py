@@ -14,13 +14,14 @@ from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.admission.classify import ClassifiedFrame, bad_request, overloaded, page_rows
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.leader.backups import Backups
 from raftlock.replica.leader.batcher import Batch, Batcher, Group
 from raftlock.replica.leader.due_commands import DueCommands
 from raftlock.replica.leader.queries import (
     admin_refusal,
     read_answer,
     session_answer,
-    settings_answer,
+    settings_of,
 )
 from raftlock.replica.leader.read_index import Read, Reads, Renewal, RenewItem, Waiting
 from raftlock.replica.leader.routes import Routes
@@ -33,6 +34,7 @@ from raftlock_wire.answers import (
     Answer,
     DeadlockEvent,
     Forbidden,
+    NamedValues,
     NoQuorum,
     SessionEndedEvent,
     SessionEvent,
@@ -52,6 +54,7 @@ from raftlock_wire.requests import (
     LeaseRequest,
     List,
     ListLeases,
+    ReadBackup,
     ReadKeys,
     ReadLease,
     Renew,
@@ -63,7 +66,9 @@ from raftlock_wire.status import Status
 class Leadership:
     """The state that a node has only while it leads."""
 
-    def __init__(self, outbox: Outbox, counters: Counters | None, *, audit_full: str) -> None:
+    def __init__(
+        self, outbox: Outbox, counters: Counters | None, *, cluster_id: str, audit_full: str
+    ) -> None:
         """`audit_full` is the policy that was chosen at bootstrap."""
         self._outbox = outbox
         self._counters = counters
@@ -72,6 +77,7 @@ class Leadership:
         self.reads = Reads()
         self.leases = Deadlines()
         self.routes = Routes()
+        self.backups = Backups(cluster_id=cluster_id, audit_full=audit_full)
         self.serves_from: Index | None = None
         """The first entry of this leader's term, or None if this node does not lead."""
         self.serving = False
@@ -239,7 +245,10 @@ class Leadership:
             case ListLeases():
                 return self._key_reads.leases(table, request, read.origin.principal)
             case GetSettings():
-                return settings_answer(table, request.id, audit_full=self._audit_full)
+                values = settings_of(table, audit_full=self._audit_full)
+                return NamedValues(id=request.id, values=values)
+            case ReadBackup():
+                return self.backups.page(table, request, now_us)
         if OPERATIONS[type(request)].route is Route.LOCAL:
             problem = "it is answered by the node that receives it, and cannot be forwarded"
             return bad_request(request.id, "request", problem)
@@ -367,6 +376,7 @@ class Leadership:
         self._confirmed.clear()
         self.member_requests.clear()
         self.routes.clear()
+        self.backups.end()
         self.leases.end()
         self.sheddable = self.requests = self.pages = self.due.sweeps_in_flight = 0
         self.serving = False

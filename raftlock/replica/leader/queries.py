@@ -11,7 +11,6 @@ from raftlock_wire.answers import (
     LockFound,
     LockInfo,
     LockPage,
-    NamedValues,
     Refused,
     SessionAlive,
     SessionExpired,
@@ -52,12 +51,12 @@ def admin_refusal(table: LockTable, request: Request) -> Answer | None:
     return Refused(id=request.id, cause="version", why=why)
 
 
-def settings_answer(table: LockTable, request_id: int, *, audit_full: str) -> Answer:
+def settings_of(table: LockTable, *, audit_full: str) -> dict[str, int | str]:
     """Return the cluster's settings. `audit_full` is the policy that was chosen at bootstrap."""
     values = {"audit_full": audit_full, **table.settings.by_name}
     if table.version >= SIZE_SINCE:
         values["table_size_max"] = table.settings.table_size_max or AUTO
-    return NamedValues(id=request_id, values=values)
+    return values
 
 
 def read_answer(

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftlock.replica.admission.authorization import MAY, Access, Rule, digest_of
+from raftlock.replica.admission.authorization import BACKUP, MAY, Access, Rule, digest_of
 from raftlock.replica.admission.principals import PRINCIPAL, SUBJECT, issuer_and_subject
 from raftlock.server.config.access_fields import (
     Wrong,
@@ -147,6 +147,9 @@ def _rule(raw: Mapping[str, Any], place: str, wrong: Wrong) -> Rule:
         if word not in MAY:
             raise wrong(f"{place}, may", f"{word!r} is not one of {', '.join(MAY)}")
     locks = tuple(fields.get("locks", ("",)))
+    if BACKUP in may and "" not in locks:
+        problem = "a backup holds every etcd key: allow it in a rule without `locks`"
+        raise wrong(f"{place}, may", problem)
     for prefix in locks:
         if problem := _problem_of_prefix(prefix, who):
             raise wrong(f"{place}, locks", f"{prefix!r} {problem}")

@@ -363,6 +363,15 @@ def _settings(r: Recorder) -> None:
     r.ask("change a setting beside older builds", *change)
 
 
+def _backup(r: Recorder) -> None:
+    session = r.session()
+    r.acquire("", (session, 0, 1), "order:1")
+    r.served.command((int(Op.WRITE_KEYS), 1, (1, b"config/mode", b"on")))
+    cursor = r.ask("backup: a page of keys", Op.BACKUP, "")[-1]
+    r.ask("backup: the last page", Op.BACKUP, cursor)
+    r.ask("backup that the leader does not have", Op.BACKUP, cursor)
+
+
 def _audit(r: Recorder) -> None:
     session = r.session()
     token = r.acquire("", (session, 0, 1), "order:1")[4]
@@ -497,6 +506,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _metadata: lambda: Recorder(version=8),
     _told_why: lambda: Recorder(version=8),
     _watches: lambda: Recorder(3, version=8),
+    _backup: lambda: Recorder(version=9),
 }
 
 

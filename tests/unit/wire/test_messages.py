@@ -49,6 +49,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.DESCRIBE: (26, 1, "order:1", "", 100, False),
     Op.WATCH: (27, 1, 1, True, "", None),
     Op.WATCH_ACK: (28, 1, 1, False),
+    Op.BACKUP: (31, 1, ""),
 }
 BAD = [
     (Op.HELLO, 2, 0, "version_min"),

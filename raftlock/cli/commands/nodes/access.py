@@ -140,6 +140,8 @@ def _describe(rights: Rights) -> list[str]:
     ]
     if rights.members:
         lines.append("members")
+    if rights.backup:
+        lines.append("backup")
     return lines or ["nothing"]
 
 

@@ -118,7 +118,7 @@ def test_many_names_are_shown_to_who_may_read_each_of_them(
         assert (not denied(from_fields(request), rights, ())) == fine, request
 
 
-ALL = Rights(lock=("",), read=("",), force=("",), members=True)
+ALL = Rights(lock=("",), read=("",), force=("",), members=True, backup=True)
 NOTHING = Rights(lock=(), read=(), force=(), members=False)
 SOME = NOTHING._replace(read=("m",))
 

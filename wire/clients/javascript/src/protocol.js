@@ -38,6 +38,7 @@ export const Op = Object.freeze({
   DESCRIBE: 26,
   WATCH: 27,
   WATCH_ACK: 28,
+  BACKUP: 31,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -224,6 +225,10 @@ const ANSWERS = {
   },
   [Op.WATCH]: { [OK]: [], ...QUOTA },
   [Op.WATCH_ACK]: { [OK]: [] },
+  [Op.BACKUP]: {
+    [OK]: ["values", "settings", "keys", "done", "total", "cursor"],
+    [REFUSED]: ["cause", "why"],
+  },
 };
 
 /**

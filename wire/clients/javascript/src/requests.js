@@ -267,6 +267,7 @@ const TABLES = {
     ["limit", int(1, Limits.AUDIT_PAGE_MAX)],
   ],
   [Op.SETTINGS]: [],
+  [Op.BACKUP]: [["cursor", text(0, Limits.CURSOR_SIZE_MAX)]],
   [Op.CHANGE_SETTING]: [
     ["setting", text(1, Limits.SETTING_SIZE_MAX)],
     ["value", text(1, Limits.SETTING_SIZE_MAX)],

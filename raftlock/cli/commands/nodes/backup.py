@@ -1,0 +1,109 @@
+"""`raftlock backup`: saves what a recovery needs from a running cluster, or verifies a backup."""
+
+from typing import TYPE_CHECKING
+
+import click
+
+from raftlock.cli.commands.nodes.backup_files import load, located, s3_options
+from raftlock.cli.connect import connect, run
+from raftlock.cli.connection_flags import endpoints_option
+from raftlock.cli.output import counted, emit, printable
+from raftlock.cli.params import UserPath, json_option
+from raftlock.cli.progress import Progress
+from raftlock.client.backup import Contents, read_backup
+
+if TYPE_CHECKING:
+    from raftlock.admin.backup.format import Backup
+    from raftlock.admin.backup.location import Location
+
+
+@click.command()
+@click.argument("destination", metavar="FILE|s3://BUCKET/KEY", type=UserPath(readable=False))
+@click.option(
+    "--verify",
+    is_flag=True,
+    help="Take no backup, but check that this one can be restored. It needs no cluster.",
+)
+@s3_options
+@json_option
+@endpoints_option
+def backup(
+    destination: str,
+    verify: bool,
+    s3_endpoint: str | None,
+    s3_region: str | None,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
+) -> None:
+    """Back up a running cluster to a file or to S3.
+
+    The backup holds what `raftlock recover` needs: the cluster settings, the etcd keys that have no lease, and the
+    last fencing token. Locks are not saved, because a recovery ends them all. With an access file, the client needs
+    the permission `backup`.
+
+    A backup never replaces anything. If the destination is a directory or ends in /, the backup gets a name with
+    the time. S3 credentials come from the AWS_ variables, a profile or a role.
+
+    \b
+    Examples:
+      raftlock backup locks.backup
+      raftlock backup s3://backups/raftlock/
+      raftlock backup --verify locks.backup
+
+    \b
+    Exit codes:
+      0   success
+      1   the backup was refused, cannot be stored, or fails --verify
+      69  the cluster is unreachable or has no leader
+    """
+    if destination == "-":
+        raise click.UsageError("a backup is not written to stdout: give a file or an S3 URL")
+    with located(destination, s3_endpoint, s3_region) as location:
+        if verify:
+            saved, _ = load(location)
+        else:
+            location, saved = _take(location, endpoints, timeout)
+    _report(location, saved, "verified" if verify else "saved", as_json)
+
+
+def _take(location: Location, endpoints: str, timeout_s: float) -> tuple[Location, Backup]:
+    from raftlock.admin.backup.format import encode, from_pages
+
+    location.check_free()
+    progress = Progress("backing up")
+
+    def show(done: int, total: int) -> None:
+        progress.detail = f"{done:,} of {total:,} keys, locks and sessions"
+
+    async def read() -> Contents:
+        async with connect(endpoints, timeout_s) as client:
+            return await read_backup(client, show)
+
+    saved = from_pages(*run(read(), progress))
+    location = location.named_for(saved)
+    with Progress(f"writing {location}"):
+        location.write(encode(saved))
+    return location, saved
+
+
+def _report(location: Location, saved: Backup, verb: str, as_json: bool) -> None:
+    from raftlock.audit.query.rows import iso
+
+    values = {
+        "status": "OK",
+        "location": str(location),
+        "cluster_id": saved.cluster_id,
+        "index": saved.index,
+        "taken_at": iso(saved.wall_us),
+        "keys": len(saved.keys),
+        "token": saved.token,
+        "longest_ttl_s": saved.longest_ttl_ms / 1_000,
+        "settings": saved.settings,
+    }
+    lines = (
+        f"{verb} {location}",
+        f"cluster {saved.cluster_id} at index {saved.index}, taken {values['taken_at']}",
+        f"{counted(len(saved.keys), 'etcd key')}, last token {saved.token}, longest TTL {saved.longest_ttl_ms / 1_000:g} s",
+    )
+    emit(as_json, values, "\n".join(map(printable, lines)))

@@ -1,0 +1,144 @@
+"""The backups that clients are reading from a leader, a page at a time.
+
+A recovery ends every lock and session, so a backup holds none of them. It holds the counters, the
+settings and the keys without a lease, all as of the first page. Only the longest TTL needs a pass
+over the table. That pass reads the live table, so it misses only leases that end meanwhile.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from raftlock.locks import LockTable
+from raftlock.locks.keys.reads import busy
+from raftlock.locks.queries import ttl_slices
+from raftlock.replica.admission.classify import overloaded
+from raftlock.replica.leader.queries import settings_of
+from raftlock_wire import limits
+from raftlock_wire.answers import Answer, BackupKey, BackupPage, Refused
+from raftlock_wire.keys import KeyValue
+from raftlock_wire.requests import ReadBackup
+
+SCAN_WORK_MAX = 2_000
+"""Sessions and grants whose TTLs one page examines, which takes about two milliseconds."""
+_SLICE_WORK = 2
+_EXPIRED = "the backup was idle for too long, or the leader has changed"
+
+
+@dataclass(slots=True)
+class _Backup:
+    """One backup in progress."""
+
+    values: dict[str, int | str]
+    settings: dict[str, int | str]
+    keys: list[KeyValue]
+    """Including those with a lease. The records are immutable, so this list is the copy."""
+    ttls: Iterator[list[int]]
+    lease_count: int
+    used_us: int
+    longest_ttl_ms: int = 0
+    scanned: int = 0
+
+    def keys_from(self, position: int) -> tuple[list[BackupKey], int]:
+        """Return a page of keys without a lease, and the position after it."""
+        page: list[BackupKey] = []
+        size = 0
+        for kv in self.keys[position : position + limits.BACKUP_PAGE_MAX]:
+            position += 1
+            if not kv.lease:
+                page.append((kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version))
+                size += len(kv.key) + len(kv.value)
+                if size >= limits.BACKUP_PAGE_SIZE_MAX:
+                    break
+        return page, position
+
+    def scan(self) -> bool:
+        """Examine some more TTLs. Return whether that was the last of them."""
+        work = 0
+        for ttls in filter(None, self.ttls):
+            self.longest_ttl_ms = max(self.longest_ttl_ms, *ttls)
+            self.scanned += len(ttls)
+            work += _SLICE_WORK + len(ttls)
+            if work >= SCAN_WORK_MAX:
+                return False
+        return True
+
+
+class Backups:
+    """Answers BACKUP requests whose ReadIndex round is confirmed, so that no backup is stale."""
+
+    def __init__(self, *, cluster_id: str, audit_full: str) -> None:
+        """`audit_full` is the policy that was chosen at bootstrap."""
+        self._cluster_id = cluster_id
+        self._audit_full = audit_full
+        self._open: dict[str, _Backup] = {}
+        self._begun_count = 0
+        self._pages_left = 0
+        self._wall_us = 0
+
+    def begin_turn(self, now_us: int, wall_us: int) -> None:
+        """Renew the budget, and forget the backups whose clients have gone."""
+        self._pages_left, self._wall_us = limits.BACKUPS_MAX, wall_us
+        if self._open:
+            idle_us = now_us - limits.BACKUP_IDLE_MS * 1_000
+            self._open = {name: one for name, one in self._open.items() if one.used_us > idle_us}
+
+    def end(self) -> None:
+        """Forget all backups, after a loss of leadership."""
+        self._open.clear()
+
+    def page(self, table: LockTable, request: ReadBackup, now_us: int) -> Answer:
+        """Return the page at a cursor. A repeated request gets the same keys again."""
+        if not self._pages_left:
+            return busy(request.id)
+        self._pages_left -= 1
+        name, _, at = request.cursor.rpartition(":")
+        if not request.cursor:
+            if len(self._open) >= limits.BACKUPS_MAX:
+                return overloaded(request.id)
+            name, at = self._begin(table, now_us), "0"
+        backup = self._open.get(name)
+        if backup is None or not at.isdecimal():
+            return Refused(id=request.id, cause="expired", why=_EXPIRED)
+        backup.used_us = now_us
+        start = min(int(at), len(backup.keys))
+        keys, position = backup.keys_from(start)
+        # A page either copies keys or examines TTLs, so that its turn stays short.
+        is_last = position == start and backup.scan()
+        if is_last:
+            del self._open[name]
+        total = len(backup.keys) + backup.lease_count
+        return BackupPage(
+            id=request.id,
+            values={**backup.values, "longest_ttl_ms": backup.longest_ttl_ms},
+            settings=backup.settings,
+            keys=keys,
+            done=total if is_last else min(total, position + backup.scanned),
+            total=total,
+            cursor="" if is_last else f"{name}:{position}",
+        )
+
+    def _begin(self, table: LockTable, now_us: int) -> str:
+        """Capture the state at the applied index. Return the backup's name."""
+        # An idle cluster's last entry may be weeks old, and a recovery compares its clock with this.
+        wall_us = max(self._wall_us, table.wall_us)
+        self._begun_count += 1
+        # Each leader has its own order of keys, so no other must ever accept this name. A leader's
+        # first entry makes its applied index higher than any at which an earlier one served.
+        name = f"{table.applied_index}.{wall_us}.{self._begun_count}"
+        self._open[name] = _Backup(
+            values={
+                "cluster_id": self._cluster_id,
+                "index": table.applied_index,
+                "wall_us": wall_us,
+                "version": table.version,
+                "token": table.token,
+                "session_counter": table.session_counter,
+                "refuses_ms": table.refuses_ms,
+            },
+            settings=settings_of(table, audit_full=self._audit_full),
+            keys=table.keys.unordered(),
+            ttls=ttl_slices(table),
+            lease_count=table.session_count + table.lock_count + len(table.grants.key_leases),
+            used_us=now_us,
+        )
+        return name
