@@ -78,6 +78,7 @@ nav:
       - Testing your code: testing-your-code.md
   - Run a cluster:
       - Operations: operations.md
+      - Backups and recovery: backups.md
       - Security: security.md
       - Monitoring: monitoring.md
       - Audit log: audit.md

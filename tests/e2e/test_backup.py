@@ -19,7 +19,7 @@ from tests.e2e.moto_store import moto  # noqa: F401 - a fixture
 from tests.e2e.s3 import new_bucket, s3, store  # noqa: F401 - fixtures
 from tests.etcd.clusters import Raftlock, eventually
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("backup")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("s3")]
 
 
 @pytest.fixture(scope="module")
@@ -171,6 +171,7 @@ def test_the_drill_of_the_manual(live, tmp_path):
     )  # fmt: skip
 
     assert done.returncode == 0, done.stderr
+    assert "not granting locks yet" in done.stdout
     assert ("4321" in done.stdout, done.stdout.splitlines()[-1]) == (True, "the drill passed")
 
 
