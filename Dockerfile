@@ -23,7 +23,7 @@ print(*p['dependencies'], *(need for need in extras if not need.startswith('raft
  && python -m venv /opt/build \
  && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
       --constraint requirements.lock hatchling
-COPY README.md LICENSE ./
+COPY LICENSE ./
 COPY wire wire
 COPY raftlock raftlock
 RUN /opt/build/bin/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /dist . \

@@ -9,7 +9,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -49,8 +49,10 @@ cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loop
 
 # The tests of etcd's clients have targets of their own, which install those clients.
 CLIENTS := tests/etcd/clients
+# So do the tests of the built packages.
+PACKAGES := tests/packages
 # More workers than cores, because many tests wait for real processes.
-PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS)
+PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES)
 
 test: $(STAMP) ## Run the quick tests (four to seven minutes on two cores)
 	@$(PYTEST) -m 'not slow'
@@ -127,6 +129,12 @@ etcd-table: $(STAMP) setup-etcd-clients $(GO) ## Test all these clients on etcd 
 docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml
 	@echo "built; read it with: python3 -m http.server --bind 127.0.0.1 --directory .site 8000"
+
+dist: $(STAMP) $(BIN)/helm ## Build the wheel, the sdist, the npm package and the Helm chart, into dist/
+	@$(BIN)/python -m deploy.release
+
+dist-test: dist ## Install each of them outside the checkout, and take a lock with it
+	@$(BIN)/pytest --quiet $(PACKAGES)
 
 DEPLOY = $(PYTHON) -m deploy.$(1)
 

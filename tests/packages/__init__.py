@@ -1,0 +1,1 @@
+"""`make dist-test`: the packages in dist/, installed by path outside the checkout."""
