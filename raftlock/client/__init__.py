@@ -41,6 +41,7 @@ if TYPE_CHECKING:
         LockInfo,
         MemberInfo,
         Members,
+        NodeIdentity,
         NodeStatus,
     )
 
@@ -61,7 +62,7 @@ _EXPORTS = {
     "records": "AuditPage AuditQuestion RecordsMissing",
     "sync.client": "Client",
     "sync.lock": "SyncLock",
-    "values": "Description LockDetails LockInfo MemberInfo Members NodeStatus",
+    "values": "Description LockDetails LockInfo MemberInfo Members NodeIdentity NodeStatus",
 }
 """The names of each module. It is imported on first use, so that a program pays only for what it uses."""
 
@@ -102,6 +103,7 @@ __all__ = [
     "LockLost",
     "MemberInfo",
     "Members",
+    "NodeIdentity",
     "NodeStatus",
     "NotAcquired",
     "OutcomeUnknown",

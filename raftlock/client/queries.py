@@ -245,6 +245,15 @@ class Queries(ABC):
         answer = await self._request(lambda i: (int(Op.MEMBERS), i))
         return values.members_info(*answer[3:6])
 
+    async def identify_node(self, peer_address: str) -> values.NodeIdentity:
+        """Have a member ask the node at a peer address who it is.
+
+        Raises:
+            ChangeRefused: No node answered there.
+        """
+        answer = await self._request(lambda i: (int(Op.IDENTIFY_NODE), i, peer_address))
+        return values.node_identity(answer[3])
+
     async def add_member(
         self,
         node_id: int,
@@ -257,7 +266,7 @@ class Queries(ABC):
         """Add a node as a learner, or update a member's addresses. The call is idempotent.
 
         Args:
-            incarnation: The ID of the node's data directory, as the node reports it.
+            incarnation: The ID of the node's data directory, from `identify_node`.
             reason: Recorded in the audit log.
 
         Raises:

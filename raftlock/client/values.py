@@ -1,6 +1,7 @@
 """The results of the client's queries."""
 
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
@@ -154,6 +155,25 @@ class MemberInfo:
     """The number of log entries that it is not known to have."""
     heard: float | None
     """Seconds since it last responded to this leader, or None if it never has."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeIdentity:
+    """What a node says about itself, which `add_member` needs."""
+
+    node_id: int
+    """The node's ID."""
+    incarnation: str
+    """The ID of the node's data directory."""
+    cluster_id: str
+    """The cluster that it belongs to, or "" if it has none yet."""
+    client_address: str
+    """The client address in its configuration."""
+
+
+def node_identity(found: Mapping[str, Any]) -> NodeIdentity:
+    """Decode the response to IDENTIFY_NODE."""
+    return NodeIdentity(**{name: found[name] for name in NodeIdentity.__dataclass_fields__})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

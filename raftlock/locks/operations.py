@@ -126,6 +126,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
 
     r.NodeStatus:    Operation(LOCAL, P.NONE),
     r.Members:       Operation(MEMBERS, P.NONE),
+    r.IdentifyNode:  Operation(LOCAL, P.MEMBERS),
     r.AddMember:     Operation(MEMBERS, P.MEMBERS),
     r.PromoteMember: Operation(MEMBERS, P.MEMBERS),
     r.RemoveMember:  Operation(MEMBERS, P.MEMBERS),

@@ -28,6 +28,8 @@ class ReplicaConfig:
     """The policy, chosen at bootstrap, for when unshipped audit segments reach their limit."""
     first_version: int = 1
     """The cluster's initial state machine version, chosen at bootstrap."""
+    is_only_peer: bool = False
+    """Whether `peers` lists this node alone, so that it would form a new cluster on an empty disk."""
     memory_size: int = 0
     """Bytes of memory that this process may use, or 0 if unknown."""
     pid: int = 0

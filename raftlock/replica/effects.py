@@ -25,6 +25,13 @@ class PeerFrame(NamedTuple):
     payload: bytes
 
 
+class IdentifyJob(NamedTuple):
+    """Ask the node at a peer address who it is, and tell `Identifications.done`."""
+
+    number: int
+    peer_address: str
+
+
 class Notice(NamedTuple):
     """An event for the operator's log."""
 
@@ -47,6 +54,7 @@ class Effects:
     notices: list[Notice] = field(default_factory=list)
     wake_us: int = 0
     """The monotonic time of the next turn, unless input arrives first."""
+    identify_jobs: list[IdentifyJob] = field(default_factory=list)
 
     def notice(self, event: str, **fields: int | str) -> None:
         """Add an event for the operator's log."""
@@ -64,8 +72,9 @@ class Effects:
             self.record_jobs,
             self.notices,
             wake_us,
+            identify_jobs=self.identify_jobs,
         )
         self.client_frames, self.client_closes, self.client_resumes = [], [], []
-        self.peer_frames = []
+        self.peer_frames, self.identify_jobs = [], []
         self.jobs, self.audit_jobs, self.record_jobs, self.notices = [], [], [], []
         return taken

@@ -122,6 +122,7 @@ class Replica:
             node_id=config.node_id,
             incarnation=config.incarnation,
             cluster_id=config.cluster_id,
+            is_only_peer=config.is_only_peer,
             raft=raft,
             leadership=self.leadership,
             effects=self._effects,

@@ -226,6 +226,7 @@ class DataDir:
                 audit_ships=bool(config.audit_tier),
                 audit_full=self.audit_full,
                 first_version=self.first_version,
+                is_only_peer=config.peer_list.keys() == {self.node_id},
                 memory_size=memory_size,
                 pid=os.getpid(),
                 trace=config.log_level == "debug",

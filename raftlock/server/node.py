@@ -30,6 +30,7 @@ from raftlock.server.election_log import WINDOW_S, Elections
 from raftlock.server.etcd.supervisor import GatewaySupervisor
 from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter, TimedRunner
+from raftlock.server.net.asking import Identifier
 from raftlock.server.net.client_listener import ClientListener
 from raftlock.server.net.listening import check_free, listen
 from raftlock.server.net.peer_listener import PeerListener
@@ -80,6 +81,7 @@ class Node:
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
         self._self_bootstrap = SelfBootstrap(self, store, self._peer_listener.bootstrap)
+        self._identifier = Identifier(self.certificates.to_members, self.wake)
         self._client_listener = ClientListener(self)
         self.meter = Meter()
         self._elections = Elections()
@@ -288,6 +290,9 @@ class Node:
             self._disk.submit(job)
         assert self.audit_threads is not None
         self.audit_threads.submit(effects)
+        for asked in effects.identify_jobs:
+            assert self._replica is not None
+            self._identifier.submit(asked, self._replica.admission.identifications)
         for peer, payload in effects.peer_frames:
             if self._peers.send(peer, payload):
                 self.meter.to_peers.add(len(payload))

@@ -215,6 +215,7 @@ FIELDS: dict[int, dict[str, Rule]] = {
     Op.FORCE_RELEASE: {**_GRANT, "reason": _reason, "now": _boolean},
     Op.NODE_STATUS: {},
     Op.MEMBERS: {},
+    Op.IDENTIFY_NODE: {"peer_address": _text(1, limits.ADDRESS_SIZE_MAX)},
     Op.ADD_MEMBER: {
         **_MEMBER,
         "peer_address": _text(1, limits.ADDRESS_SIZE_MAX),

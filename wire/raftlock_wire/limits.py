@@ -115,6 +115,8 @@ PAGES_PER_TURN_MAX = 16
 as the part of a page that it can fill."""
 PAGES_PER_CONNECTION_MAX = 4
 """The same for one connection. A page may take 2.5 MiB, and must not overflow its write buffer."""
+IDENTIFICATIONS_MAX = 4
+"""Pending IDENTIFY_NODE requests, each of which holds a connection to another node."""
 AUDIT_READS_MAX = 256
 """Pending audit pages, over all connections. Further ones get OVERLOADED."""
 AUDIT_READS_PER_CONNECTION_MAX = 4

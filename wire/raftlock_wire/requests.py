@@ -310,6 +310,10 @@ class Members(Request, tag=int(Op.MEMBERS)):
     pass
 
 
+class IdentifyNode(Request, tag=int(Op.IDENTIFY_NODE)):
+    peer_address: str
+
+
 class MemberRequest(Request):
     """A change of the members. Its last element, a reason for the audit, is optional."""
 

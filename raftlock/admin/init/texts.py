@@ -82,7 +82,7 @@ def environment(plan: Plan, folder: Path, *, has_key: bool) -> str:
     key = f'export RAFTLOCK_ACCESS_KEY_FILE="$raftlock_folder/{ADMIN}.apikey"\n' if has_key else ""
     certificate = 'RAFTLOCK_TLS_CERT="$raftlock_folder/client.pem" RAFTLOCK_TLS_KEY="$raftlock_folder/client.key"'
     return f"""\
-# Points `raftlock` and `Client.from_env()` at the cluster. Load it with: . ./env.sh
+# Points `raftlock` and `Client.from_env()` at the cluster. Load it with `. ./env.sh`. `init --add` rewrites it.
 # Start nodes from another shell, because these variables would override their TLS settings.
 # bash and zsh say where this file is. Other shells use the place where it was written.
 raftlock_folder=${{BASH_SOURCE:-$0}}

@@ -156,6 +156,14 @@ class SyncQueries(ABC):
         """Return the cluster's members, as the leader sees them."""
         return self._ask(lambda client: client.members())
 
+    def identify_node(self, peer_address: str) -> values.NodeIdentity:
+        """Have a member ask the node at a peer address who it is.
+
+        Raises:
+            ChangeRefused: No node answered there.
+        """
+        return self._ask(lambda client: client.identify_node(peer_address))
+
     def add_member(
         self,
         node_id: int,
@@ -168,7 +176,7 @@ class SyncQueries(ABC):
         """Add a node as a learner, or update a member's addresses. The call is idempotent.
 
         Args:
-            incarnation: The ID of the node's data directory, as the node reports it.
+            incarnation: The ID of the node's data directory, from `identify_node`.
             reason: Recorded in the audit log.
 
         Raises:

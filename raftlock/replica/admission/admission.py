@@ -31,6 +31,7 @@ from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
+from raftlock.replica.identify import Identifications
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.watches.keys.watches import KeyWatches
 from raftlock.replica.watches.watches import Watches
@@ -82,12 +83,14 @@ class Admission:
         self.records = AuditQueries(
             clients=clients, outbox=outbox, effects=effects, counters=counters
         )
+        self.identifications = Identifications(outbox=outbox, effects=effects, counters=counters)
         self._budget = Budget(leadership=leadership, log_writer=log_writer, recorder=recorder)
         self._forwarder = Forwarder(node_id=node_id, leadership=leadership, effects=effects)
         self._local = LocalRequests(
             applier=applier,
             leadership=leadership,
             audit_queries=self.records,
+            identifications=self.identifications,
             watches=watches,
             key_watches=key_watches,
             status=status,

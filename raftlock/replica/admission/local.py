@@ -9,6 +9,7 @@ from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.apply import Applier
 from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.refusal_counts import RefusalCounts
+from raftlock.replica.identify import Identifications
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.queries import read_answer
 from raftlock.replica.watches.keys.watches import KeyWatches, KeyWatchRequest
@@ -20,6 +21,7 @@ from raftlock_wire.requests import (
     Describe,
     Get,
     Hello,
+    IdentifyNode,
     List,
     NodeStatus,
     ReadKeys,
@@ -40,6 +42,7 @@ class LocalRequests:
         applier: Applier,
         leadership: Leadership,
         audit_queries: AuditQueries,
+        identifications: Identifications,
         watches: Watches,
         key_watches: KeyWatches,
         status: Callable[[], StatusReport],
@@ -50,6 +53,7 @@ class LocalRequests:
         self._applier = applier
         self._leadership = leadership
         self._audit_queries = audit_queries
+        self._identifications = identifications
         self._watches = watches
         self._key_watches = key_watches
         self._status = status
@@ -85,6 +89,8 @@ class LocalRequests:
             elif type(request) is AuditRead:
                 answer = self._audit_queries.ask(origin, request)
                 self._refusals.refused(origin, [answer] if answer else [])
+            elif type(request) is IdentifyNode:
+                answer = self._identifications.ask(origin, request)
             elif type(request) is Watch:
                 answer = self._watches.open(origin, request, self._now_us)
                 self._refusals.refused(origin, [answer])

@@ -148,6 +148,7 @@ class Members:
         node_id: NodeId,
         incarnation: str,
         cluster_id: str,
+        is_only_peer: bool,
         raft: Raft,
         leadership: Leadership,
         effects: Effects,
@@ -155,6 +156,7 @@ class Members:
         self._node_id = node_id
         self._incarnation = incarnation
         self._cluster_id = cluster_id
+        self._is_only_peer = is_only_peer
         self._raft = raft
         self._leadership = leadership
         self._effects = effects
@@ -213,6 +215,13 @@ class Members:
             return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
         seen = Seen(self._node_id, {view.node_id: view for view in raft.peer_views()})
         new = planned(raft.membership, request, seen)
+        grows = isinstance(new, Membership) and len(new.members) > len(raft.membership.members)
+        if grows and self._is_only_peer:
+            why = (
+                f"`peers` on node {self._node_id} lists only itself, so it would form a second cluster if it lost "
+                "its disk: add the new nodes to that setting and restart it first"
+            )
+            new = Refusal("peers", why)
         if new is None:
             return Answer(id=request.id)
         if isinstance(new, Refusal):

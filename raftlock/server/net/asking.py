@@ -3,10 +3,13 @@
 import asyncio
 import contextlib
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import cast
 
 from raftlock.replica import handshake
+from raftlock.replica.effects import IdentifyJob
+from raftlock.replica.identify import Identifications
+from raftlock.server.config.addresses import split_advertised
 from raftlock.transport.dialer import Dialer
 from raftlock.transport.frames import frame
 from raftlock.transport.tls import HUNG_UP, why_of
@@ -62,3 +65,35 @@ async def conversation(
         raise NoAnswer(why_of(error)) from error
     except BadFrame as error:
         raise NoAnswer(_NOT_A_PEER_PORT) from error
+
+
+async def identify(address: str, tls: ssl.SSLContext | None) -> handshake.BootstrapTell | str:
+    """Return the identity of the node at a peer address that a client named, or why there is none."""
+    try:
+        split_advertised(address)
+    except ValueError as error:
+        return f"it {error}"
+    try:
+        # A new dialer, because each remembers every host that it was given.
+        async with conversation(Dialer(), address, tls) as node:
+            return await node.ask(None, handshake.BootstrapTell)
+    except NoAnswer as error:
+        return str(error)
+
+
+class Identifier:
+    """Runs the replica's `IdentifyJob`s. The replica bounds their number."""
+
+    def __init__(self, tls: Callable[[], ssl.SSLContext | None], wake: Callable[[], None]) -> None:
+        self._tls, self._wake = tls, wake
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def submit(self, job: IdentifyJob, waiting: Identifications) -> None:
+        """Start a job, which ends within `ANSWER_TIMEOUT_S`."""
+        task = asyncio.create_task(self._run(job, waiting))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _run(self, job: IdentifyJob, waiting: Identifications) -> None:
+        waiting.done(job, await identify(job.peer_address, self._tls()))
+        self._wake()

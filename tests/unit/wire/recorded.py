@@ -353,6 +353,11 @@ def _members(r: Recorder) -> None:
     r.ask("add member that was removed", Op.ADD_MEMBER, *new, *addresses)
 
 
+def _identities(r: Recorder) -> None:
+    r.ask("identify a node", Op.IDENTIFY_NODE, "192.0.2.4:7411")
+    r.ask("identify a node that is down", Op.IDENTIFY_NODE, "192.0.2.5:7411")
+
+
 def _settings(r: Recorder) -> None:
     change = (Op.CHANGE_SETTING, "sessions_max", "1000", "one client opened very many")
     r.ask("settings", Op.SETTINGS)
@@ -495,6 +500,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _forced: Recorder,
     _refusals: Recorder,
     _full: Recorder,
+    _identities: Recorder,
     _members: Recorder,
     _settings: Recorder,
     _audit: lambda: Recorder(audit=True),

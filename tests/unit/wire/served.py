@@ -14,7 +14,7 @@ from raftlock.replica.audit.jobs import AuditRunner
 from raftlock.replica.audit.query_jobs import RecordsRunner
 from raftlock.replica.disk.jobs import JobRunner
 from raftlock.replica.effects import Effects
-from raftlock.replica.handshake import BootstrapSet
+from raftlock.replica.handshake import BootstrapSet, BootstrapTell
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import open_store
@@ -34,6 +34,8 @@ PID = 4_711
 PASSES_MAX = 1_000
 
 type Message = tuple[Any, ...]
+STRANGER = BootstrapTell(NodeId(4), f"{4:032x}", "", "192.0.2.4:7411", "192.0.2.4:7401")
+"""The one node outside the cluster that answers on its peer port."""
 
 
 class Served:
@@ -136,9 +138,15 @@ class Served:
             replica.audit_job_done(audit_job, self._auditors[i].run(audit_job))
         for records_job in effects.record_jobs:
             replica.admission.records.done(self._readers[i].run(records_job))
+        for asked in effects.identify_jobs:
+            found = (
+                STRANGER if asked.peer_address == STRANGER.peer_address else "Connection refused"
+            )
+            replica.admission.identifications.done(asked, found)
         self._carry(i, effects)
         return bool(
             effects.jobs
+            or effects.identify_jobs
             or effects.record_jobs
             or effects.peer_frames
             or effects.client_frames

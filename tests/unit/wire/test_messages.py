@@ -37,6 +37,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.FORCE_RELEASE: (14, 1, "order:1", 7, "stuck", True),
     Op.NODE_STATUS: (15, 1),
     Op.MEMBERS: (16, 1),
+    Op.IDENTIFY_NODE: (30, 1, "n4:7411"),
     Op.ADD_MEMBER: (17, 1, 4, "f" * 32, "n4:7411", "n4:7401"),
     Op.PROMOTE_MEMBER: (18, 1, 4, "f" * 32),
     Op.REMOVE_MEMBER: (19, 1, 4, "f" * 32),

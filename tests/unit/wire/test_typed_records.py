@@ -64,6 +64,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.AuditPage, Op.AUDIT_READ, "OK"),
     (answers.NamedValues, Op.NODE_STATUS, "OK"),
     (answers.NamedValues, Op.SETTINGS, "OK"),
+    (answers.NamedValues, Op.IDENTIFY_NODE, "OK"),
     (answers.MemberList, Op.MEMBERS, "OK"),
     (answers.RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, "OK"),
     (answers.BackupPage, Op.BACKUP, "OK"),

@@ -13,10 +13,20 @@ from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
-from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arguments
+from raftlock.client import (
+    AsyncClient,
+    BadRequest,
+    ChangeRefused,
+    MemberInfo,
+    Members,
+    NodeIdentity,
+    arguments,
+)
+from raftlock.client.values import node_identity
+from raftlock.server.config.addresses import split_advertised
 
-PROMOTE_EVERY_S = 0.2
-"""The interval between attempts to promote a learner that is catching up."""
+RETRY_EVERY_S = 0.2
+"""The interval between attempts to reach a new node, or to promote a learner that is catching up."""
 
 node_argument = click.argument("node_id", type=Integer(1, 65_535), metavar="ID")
 wait_option = click.option(
@@ -130,8 +140,8 @@ def members_add(
 ) -> None:
     """Add a node as a learner, or update a member's addresses.
 
-    First start the new node with `raftlock server` and an empty data directory, then give its peer address here. If
-    the node is already a member, its addresses are updated and its role stays the same. The command is safe to
+    First start the new node with `raftlock server` and an empty data directory, then give its peer address here. A
+    member connects to it, so you need only the `members` permission. If the node is already a member, its addresses are updated and its role stays the same. The command is safe to
     repeat.
 
     \b
@@ -144,10 +154,14 @@ def members_add(
       1   the change was refused, or the node is unreachable or did not catch up
       69  the cluster is unreachable or has no leader
     """
-    node = _ask_node(peer, timeout)
+    try:
+        split_advertised(peer)
+    except ValueError as error:
+        raise click.UsageError(f"{peer!r} {error}") from error
 
-    async def main() -> None:
+    async def main() -> int:
         async with connect(endpoints, timeout) as client:
+            node = await _identify(client, peer, timeout)
             before = await client.members()
             if node.cluster_id not in ("", before.cluster_id):
                 fail(
@@ -163,9 +177,9 @@ def members_add(
             )
             if promote:
                 await _promoted(client, node.node_id, node.incarnation, wait_s, reason)
+            return node.node_id
 
-    run(main())
-    _done(as_json, node.node_id, "voter" if promote else "member")
+    _done(as_json, run(main()), "voter" if promote else "member")
 
 
 @members_group.command(name="promote")
@@ -244,16 +258,29 @@ def members_remove(
     _done(as_json, node_id, "removed", run(main(), asking(timeout)))
 
 
-def _ask_node(peer: str, timeout: float) -> Any:
+async def _identify(client: AsyncClient, peer: str, timeout_s: float) -> NodeIdentity:
+    until = time.monotonic() + timeout_s
+    with Progress(f"waiting for the node at {peer}", of_s=timeout_s):
+        while True:
+            try:
+                return await client.identify_node(peer)
+            except ChangeRefused:
+                if time.monotonic() >= until:
+                    raise
+            except BadRequest:
+                return await _identify_directly(peer, timeout_s)
+            await asyncio.sleep(RETRY_EVERY_S)
+
+
+async def _identify_directly(peer: str, timeout_s: float) -> NodeIdentity:
+    """Ask the node itself, because the member runs an older release. With TLS, this needs a node's certificate."""
     from raftlock.admin.bootstrap import BootstrapError, ask_node
 
     try:
-        with Progress(f"waiting for the node at {peer}", of_s=timeout):
-            return ask_node(peer, wait_s=timeout, tls=tls())
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
+        told = await asyncio.to_thread(ask_node, peer, wait_s=timeout_s, tls=tls())
     except BootstrapError as error:
         fail(str(error))
+    return node_identity(told._asdict())
 
 
 async def _promoted(
@@ -270,7 +297,7 @@ async def _promoted(
                 progress.detail = refused.why
             else:
                 return
-            await asyncio.sleep(PROMOTE_EVERY_S)
+            await asyncio.sleep(RETRY_EVERY_S)
 
 
 def _done(as_json: bool, node_id: int, state: str, phrase: str = "") -> None:

@@ -204,7 +204,8 @@ def _add(folders: Folders, entries: str) -> tuple[list[str], str]:
 Wrote:
 {lines}
 
-Next, copy the folder to its machine and start the node there, with an empty data directory:
+If you have changed settings on the other nodes, change them in this folder too.
+Next, copy it to its machine and start the node there, with an empty data directory:
   raftlock server --config {names[0]}/raftlock.toml
 Then, here:
   . {_path(folders.out / "admin" / "env.sh")}

@@ -38,6 +38,7 @@ export const Op = Object.freeze({
   DESCRIBE: 26,
   WATCH: 27,
   WATCH_ACK: 28,
+  IDENTIFY_NODE: 30,
   BACKUP: 31,
 });
 
@@ -202,6 +203,7 @@ const ANSWERS = {
   [Op.FORCE_RELEASE]: { [OK]: ["now"], ...NOT_THE_HOLDER },
   [Op.NODE_STATUS]: { [OK]: ["values"] },
   [Op.MEMBERS]: { [OK]: ["cluster_id", "settled", "members"] },
+  [Op.IDENTIFY_NODE]: { [OK]: ["values"], [REFUSED]: ["cause", "why"] },
   [Op.ADD_MEMBER]: { [OK]: [], [REFUSED]: ["cause", "why"] },
   [Op.PROMOTE_MEMBER]: { [OK]: [], [REFUSED]: ["cause", "why"] },
   [Op.REMOVE_MEMBER]: { [OK]: [], [REFUSED]: ["cause", "why"] },

@@ -237,6 +237,7 @@ const TABLES = {
   ],
   [Op.NODE_STATUS]: [],
   [Op.MEMBERS]: [],
+  [Op.IDENTIFY_NODE]: [["peer_address", address]],
   [Op.ADD_MEMBER]: [
     ["node_id", nodeId],
     ["incarnation", incarnation],
