@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.test_blocks import BIN, ROOT, blocks_of
-from tests.e2e.conftest import free_ports
+from tests.e2e.conftest import adjacent_free_ports
 from tests.e2e.test_javascript import installed  # noqa: F401 - a fixture
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("security")]
@@ -26,19 +26,16 @@ RUN_S_MAX = 120
 
 
 def with_free_ports(text: str) -> str:
-    """Return the page with other ports than the defaults, also where a shell loop composes them."""
-    ports = iter(free_ports(9))
-    for prefix in ("740", "741", "742"):
-        chosen = [str(next(ports)) for _ in range(3)]
-        in_loop = f'$(echo {" ".join(chosen)} | cut -d" " -f$n)'
-        for node, port in zip(("1", "2", "3", "$n"), (*chosen, in_loop), strict=True):
-            text = text.replace(f":{prefix}{node}", f":{port}")
-    return text
+    """Return the page with other ports than the defaults."""
+    first = adjacent_free_ports(23)
+    nodes = ",".join(f"localhost:{first + n}" for n in range(3))
+    text = text.replace("localhost,localhost,localhost", nodes)
+    return re.sub(r"(?<=localhost:)74[02]\d\b", lambda port: str(first + int(port[0]) - 7401), text)
 
 
 def normalized(output: str) -> str:
-    """Return output without its layout, and without the cluster IDs, tokens and times of one run."""
-    return re.sub(r"\b([0-9a-f]{32}|\d{4,})\b", "N", " ".join(output.split()))
+    """Return output without its layout, and without the ports, tokens and times of one run."""
+    return re.sub(r"\b(\d{4}-\d\d-\d\d|\d{4,})\b", "N", " ".join(output.split()))
 
 
 def test_the_page_leads_from_an_empty_folder_to_clients_of_a_secure_cluster(
@@ -63,7 +60,7 @@ def test_the_page_leads_from_an_empty_folder_to_clients_of_a_secure_cluster(
         shell = subprocess.Popen(
             ["bash", "-euo", "pipefail", "-c", script],
             cwd=folder,
-            env=environment | {"PATH": f"{BIN}:{os.environ['PATH']}"},
+            env=environment | {"PATH": f"{BIN}:{os.environ['PATH']}", "RAFTLOCK_TIMEOUT": "60s"},
             stderr=stderr,
             start_new_session=True,
         )

@@ -36,6 +36,14 @@ def free_ports(count: int) -> list[int]:
     return found
 
 
+def adjacent_free_ports(count: int) -> int:
+    """Return the first of `count` free ports in a row, as `raftlock init` needs them."""
+    while True:
+        ports = free_ports(count)
+        if ports == list(range(ports[0], ports[0] + count)):
+            return ports[0]
+
+
 def _ports() -> Iterator[int]:
     """Go round a range that no other process of tests on this machine has, as long as this one lives."""
     folder = Path(tempfile.gettempdir())

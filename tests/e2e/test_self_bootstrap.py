@@ -5,11 +5,12 @@ import json
 import shutil
 import time
 
+import pytest
 from click.testing import CliRunner
 
 from raftlock.admin.bootstrap import ask_node
 from raftlock.cli.main import main
-from raftlock.client import Client
+from raftlock.client import ChangeRefused, Client
 from tests.e2e.conftest import Cluster
 
 
@@ -67,5 +68,25 @@ def test_nodes_form_one_cluster_and_never_a_second(tmp_path):
             cluster.start(i)
         assert cluster_id in waits(cluster, 1, "earlier_cluster")["detail"]
         assert [ask_node(cluster.peer(i)).cluster_id for i in cluster.ids] == ["", "", ""]
+    finally:
+        cluster.stop_all()
+
+
+def test_a_node_that_is_alone_in_its_peers_does_not_grow(tmp_path):
+    """Its lost disk would become a second cluster beside the other members."""
+    cluster = Cluster(tmp_path)
+    cluster.environment[1]["RAFTLOCK_PEERS"] = f"1={cluster.peer(1)}"
+    new = {
+        "incarnation": "2" * 32,
+        "peer_address": cluster.peer(2),
+        "client_address": cluster.endpoint(2),
+    }
+    try:
+        cluster.start(1)
+        with (
+            Client([cluster.endpoint(1)], request_timeout=60) as client,
+            pytest.raises(ChangeRefused, match="lists only itself"),
+        ):
+            client.add_member(2, **new, reason="grow")
     finally:
         cluster.stop_all()

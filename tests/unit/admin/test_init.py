@@ -1,0 +1,206 @@
+"""`raftlock init`: what it writes, and what it refuses."""
+
+import errno
+import json
+import os
+import ssl
+import subprocess
+
+import pytest
+from click.testing import CliRunner
+from cryptography import x509
+
+from raftlock.cli.main import main
+from raftlock.replica.admission.authorization import MAY, digest_of
+from raftlock.server.config.access_file import read_access
+
+
+def init(out, *words):
+    return CliRunner().invoke(main, ["init", "--out", str(out), *words])
+
+
+def config(file, *flags):
+    result = CliRunner().invoke(main, ["config", "check", "--json", "--config", str(file), *flags])
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout)
+
+
+def contents(out):
+    return {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
+
+
+def names_in(file):
+    certificate = x509.load_pem_x509_certificate(file.read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return {str(name.value) for name in names} - {"localhost", "127.0.0.1", "::1"}
+
+
+@pytest.fixture
+def out(tmp_path):
+    assert init(tmp_path / "out", "--nodes", "a.test,b.test,c.test").exit_code == 0
+    return tmp_path / "out"
+
+
+@pytest.mark.parametrize(
+    ("nodes", "peers"),
+    [
+        ("\ufeffA.Test., 10.0.0.2:8000 ,\r\n", ["1=a.test:7411", "2=10.0.0.2:8010"]),
+        ("FD00:0::1,[fd00::2],[fd00::2]:9000", ["1=[fd00::1]:7411", "2=[fd00::2]:7411", "3=[fd00::2]:9010"]),
+        ("localhost,127.0.0.1,localhost", ["1=localhost:7411", "2=127.0.0.1:7412", "3=localhost:7413"]),
+        ("7 = a, b", ["7=a:7411", "8=b:7411"]),
+        (",".join(f"10.0.0.{n}" for n in range(1, 33)), [f"{n}=10.0.0.{n}:7411" for n in range(1, 33)]),
+    ],
+)  # fmt: skip
+def test_hosts_as_people_type_them_give_valid_configurations(tmp_path, nodes, peers):
+    assert init(tmp_path, "--nodes", nodes).exit_code == 0
+
+    for entry in peers[:3]:
+        node_id, address = entry.split("=")
+        found = config(tmp_path / f"node{node_id}" / "raftlock.toml")
+        assert (found["peer_address"], found["peers"].split()) == (address, peers)
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ((), "exactly one of"),
+        (("--nodes", ""), "list 1 to 32 hosts"),
+        (("--nodes", "https://a"), "is a URL"),
+        (("--nodes", 'a"b'), "not a host name"),
+        (("--nodes", "10.0.0.256"), "not a host name"),
+        (("--nodes", "a:http"), "not a host name"),
+        (("--nodes", "bücher.test"), "xn--"),
+        (("--nodes", "0.0.0.0"), "others cannot connect"),
+        (("--nodes", "a:65530"), "from 1 to 65515"),
+        (("--nodes", "a:7401,a:7411"), "need the same port"),
+        (("--nodes", "1=a,1=b"), "listed twice"),
+        (("--nodes", "a,localhost"), "cannot reach each other"),
+        (("--nodes", "a,a", "--data-dir", "/data"), "would share /data"),
+        (("--nodes", "a", "--data-dir", "."), "nothing but the node's data"),
+        (("--nodes", "a", "--extra-names", "lb:443"), "not a host name"),
+        (("--nodes", "a", "--days", "4000"), "at most 3650"),
+        (("--renew", "--mtls"), "only to a new cluster"),
+    ],
+)
+def test_bad_options_write_nothing(tmp_path, words, problem):
+    result = init(tmp_path / "out", *words)
+
+    assert (result.exit_code, list(tmp_path.iterdir())) == (2, [])
+    assert problem in result.output
+
+
+def test_secrets_are_private_and_only_the_administrator_has_its_own(out):
+    files = contents(out)
+    key = files["admin/admin.apikey"].decode().strip()
+    secrets = {name for name, data in files.items() if b"PRIVATE" in data or key.encode() in data}
+    access = read_access(str(out / "node2" / "access.toml"))
+
+    assert {name for name in secrets if not name.startswith("admin/")} == {
+        f"node{n}/node.key" for n in (1, 2, 3)
+    }
+    assert len({files[name] for name in secrets}) == len(secrets)
+    assert {(out / name).stat().st_mode & 0o777 for name in secrets} == {0o600}
+    assert {folder.stat().st_mode & 0o777 for folder in out.iterdir()} == {0o700}
+    assert access.owner_of(digest_of(key)) == "admin"
+    assert [(rule.who, rule.may) for rule in access.rules] == [({"admin"}, set(MAY))]
+
+
+def test_a_client_certificate_cannot_act_as_a_member(out):
+    nodes, client = (
+        x509.load_pem_x509_certificate((out / "admin" / name).read_bytes())
+        for name in ("ca.pem", "client.pem")
+    )
+
+    with pytest.raises(ValueError, match="issuer"):
+        client.verify_directly_issued_by(nodes)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [("--nodes", "x"), ("--add", "2=x"), ("--add-client", "../x"), ("--add", "a.test:7401")],
+)
+def test_nothing_is_overwritten(out, words):
+    before = contents(out)
+
+    assert init(out, *words).exit_code in (1, 2)
+    assert contents(out) == before
+
+
+def test_a_full_disk_leaves_nothing_half_written(out, tmp_path, monkeypatch):
+    before, syncs = contents(out), []
+
+    def fsync(_):
+        syncs.append(1)
+        if len(syncs) in (2, 12):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    results = init(out, "--renew"), init(tmp_path / "new", "--nodes", "a,b,c")
+
+    assert [(r.exit_code, "No space" in r.output) for r in results] == [(1, True)] * 2
+    assert (contents(out), list((tmp_path / "new").iterdir())) == (before, [])
+
+
+def test_renewal_replaces_only_certificates_and_remembers_names(out):
+    init(out, "--add", "d.test")
+    (out / "node1" / "node.key").chmod(0o640)
+    before = contents(out)
+
+    init(out, "--renew", "--extra-names", "lb.test,192.0.2.1")
+    init(out, "--renew")
+
+    changed = {name for name, data in contents(out).items() if data != before.get(name)}
+    pairs = {f"node{n}/node.{kind}" for n in (1, 2, 3, 4) for kind in ("pem", "key")}
+    assert changed == pairs | {"admin/client.pem", "admin/client.key", "admin/cluster.toml"}
+    assert names_in(out / "node4" / "node.pem") == {"d.test", "lb.test", "192.0.2.1"}
+    assert (out / "node1" / "node.key").stat().st_mode & 0o777 == 0o640
+    ssl.create_default_context().load_cert_chain(out / "node4/node.pem", out / "node4/node.key")
+
+
+def test_a_new_node_does_not_get_outdated_rules(out):
+    (out / "node1" / "access.toml").write_text("[keys]\n")
+    os.utime(out / "admin" / "access.toml", (0, 0))
+
+    result = init(out, "--add", "d.test")
+
+    assert (result.exit_code, (out / "node4").exists()) == (1, False)
+    assert "make them the same" in result.output
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "problem"),
+    [
+        ("ca.key", "", "not a private key"),
+        ("ca.pem", "x", "not in PEM format"),
+        ("cluster.toml", "days = 'long'", "cluster.toml: Expected `int`"),
+        ("cluster.toml", "", "1 to 32 nodes"),
+    ],
+)
+def test_a_damaged_administrator_folder_is_named(out, name, content, problem):
+    (out / "admin" / name).write_text(content)
+
+    result = init(out, "--renew")
+
+    assert result.exit_code == 1
+    assert problem in result.output
+
+
+def test_paths_follow_the_file_only_when_it_says_so(out, tmp_path, monkeypatch):
+    (tmp_path / "link.toml").symlink_to("out/node1/raftlock.toml")
+    monkeypatch.chdir(out / "node2")
+
+    assert config(tmp_path / "link.toml")["data_dir"] == str(out / "node1" / "data")
+    assert config(tmp_path / "link.toml", "--data-dir", "own")["data_dir"] == "own"
+    assert config(tmp_path / "link.toml", "--relative-to", "cwd")["data_dir"] == "data"
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+def test_the_script_works_in_a_folder_with_any_name(tmp_path, shell):
+    out = tmp_path / 'it\'s $(a) "b"'
+    init(out, "--nodes", "a", "--data-dir", '/x"\\y')
+    script = '. "$1"; cd /; cat "$RAFTLOCK_ACCESS_KEY_FILE"'
+
+    key = subprocess.check_output([shell, "-euc", script, shell, out / "admin" / "env.sh"])
+
+    assert key == (out / "admin" / "admin.apikey").read_bytes()
+    assert config(out / "node1" / "raftlock.toml")["data_dir"] == '/x"\\y'
