@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from raftlock.client import arguments
+from raftlock.client import arguments, transfer
 from raftlock.client.arguments import Seconds
 from raftlock.client.deferred import records, values
 from raftlock.client.errors import BadRequest, OutcomeUnknown, forcing_of, refusal
@@ -295,6 +295,20 @@ class Queries(ABC):
         of = (arguments.node_id(node_id), incarnation, reason)
         arguments.reason(reason)
         await self._request(lambda i: (int(Op.REMOVE_MEMBER), i, *of))
+
+    async def transfer_leader(self, node_id: int | None = None, *, reason: str) -> int:
+        """Move leadership to a voter, and return the new leader's ID once it serves.
+
+        Args:
+            node_id: The new leader. By default the leader chooses the best other voter.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The node cannot lead now, or did not take over.
+        """
+        wanted = 0 if node_id is None else arguments.node_id(node_id)
+        arguments.reason(reason)
+        return await transfer.transfer_leader(self._request, wanted, reason)
 
     # Cluster settings
 

@@ -258,6 +258,10 @@ class NodeStatus:
     """On a leader: comma-separated IDs of members that lost acknowledged log entries."""
     reload_failed: str = ""
     """Changed files that could not be reloaded: `access`, `tls` or `access,tls`."""
+    leader_preference: str = "neutral"
+    """`prefer`, `neutral` or `avoid`."""
+    draining: bool = False
+    """Whether it has been told to stop, and is still serving."""
     audit_first_index: int = 0
     """The log index of this node's oldest audit record, or 0."""
     audit_first_us: int = 0

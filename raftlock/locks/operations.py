@@ -130,6 +130,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.AddMember:     Operation(MEMBERS, P.MEMBERS),
     r.PromoteMember: Operation(MEMBERS, P.MEMBERS),
     r.RemoveMember:  Operation(MEMBERS, P.MEMBERS),
+    r.TransferLeader: Operation(MEMBERS, P.MEMBERS),
     r.GetSettings:   Operation(READ, P.NONE),
     r.ChangeSetting: Operation(ADMIN, P.SETTINGS, cluster.change_setting, "reason",
                                since=SETTINGS_SINCE),

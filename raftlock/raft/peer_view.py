@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from raftlock.raft.state import Mode, RaftState
-from raftlock_wire.ids import Index, NodeId
+from raftlock_wire.ids import NO_INDEX, Index, NodeId
 
 
 class PeerView(NamedTuple):
@@ -19,6 +19,7 @@ class PeerView(NamedTuple):
     """Whether replication to it is pipelined, and it was heard within an election timeout."""
     rolled_back: bool = False
     """Whether it has lost entries that it acknowledged in this term."""
+    applied_index: Index = NO_INDEX
 
 
 def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
@@ -37,6 +38,14 @@ def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
         )
         behind = max(0, state.log.last_index - progress.match_index)
         found.append(
-            PeerView(peer, progress.match_index, behind, heard_us, keeps_up, progress.rolled_back)
+            PeerView(
+                peer,
+                progress.match_index,
+                behind,
+                heard_us,
+                keeps_up,
+                progress.rolled_back,
+                progress.applied_index,
+            )
         )
     return found

@@ -33,6 +33,7 @@ class ReplicaConfig:
     memory_size: int = 0
     """Bytes of memory that this process may use, or 0 if unknown."""
     pid: int = 0
+    leader_preference: str = "neutral"
     trace: bool = False
     """Whether to log every request frame at debug level."""
     tick_us: int = 5_000

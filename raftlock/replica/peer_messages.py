@@ -4,7 +4,7 @@ Each message is a msgpack array that starts with a code. A link carries them onl
 hello, and is closed at the first frame that does not decode.
 """
 
-from typing import Annotated, Any, get_args
+from typing import Annotated, Any, NamedTuple, get_args
 
 from msgspec import Meta, MsgspecError
 from msgspec.msgpack import Decoder
@@ -25,7 +25,12 @@ from raftlock_wire.codec import array_header, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_INDEX
-from raftlock_wire.limits import NUMBER_MAX, REFUSAL_NAME_MAX, REFUSALS_REPORTED_MAX
+from raftlock_wire.limits import (
+    LEADER_PREFERENCES,
+    NUMBER_MAX,
+    REFUSAL_NAME_MAX,
+    REFUSALS_REPORTED_MAX,
+)
 from raftlock_wire.membership import decode_membership
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
@@ -57,6 +62,12 @@ MEMORY = 20
 """[20, [bytes]]: the sender's memory limit, sent after each hello"""
 WATCHES_KEYS = 21
 """[21, []]: the sender has watches of keys. Only builds that have the key space understand it."""
+STANDING = 22
+"""[17, [[0, [0, [0, 22, *Standing]]]]]: how the sender stands on leadership transfers
+
+It travels as an event for connection 0, which never exists. Older builds drop that, whereas they
+would close the link on a code of its own.
+"""
 EXTENDED_SINCE = 7
 """Builds that support this state machine version understand PROBE, LOG_LOST and MEMORY.
 
@@ -67,6 +78,21 @@ type Forwarded = tuple[int, tuple[Any, ...]]
 """(code, items) for FORWARD and higher codes. FORWARD_RESULT's items are (conn_id, messages)."""
 type Refused = tuple[int, str, str, str, int]
 """(status, reason, principal, address, count)"""
+
+
+class Standing(NamedTuple):
+    """What a member says about leadership transfers."""
+
+    preference: int = LEADER_PREFERENCES.index("neutral")
+    available: bool = True
+    """Whether it could serve as the leader."""
+    pause: int = 0
+    """From a leader: the pause during which all nodes should hold new requests, or 0."""
+    quiet_in: int = 0
+    """From a follower: the leader's pause, once all forwarded requests are answered."""
+    chosen_term: int = 0
+    """The term whose leader an administrator has chosen through this member, or 0."""
+
 
 _ITEMS_MAX = 1 << 20
 """The longest array accepted. A decoder allocates as much as an array's header announces."""
@@ -165,6 +191,11 @@ def encode_watches_keys() -> bytes:
     return pack_own((WATCHES_KEYS, ()))
 
 
+def encode_standing(standing: Standing) -> bytes:
+    """Encode this node's standing."""
+    return encode_forward_result([(0, pack_own((0, (0, STANDING, *standing))))])
+
+
 def decode(payload: bytes) -> Message | Forwarded:
     """Decode a peer's frame. Raise BadFrame if it is not a valid message."""
     decoder = _DECODERS.get(payload[:2])
@@ -179,7 +210,11 @@ def decode(payload: bytes) -> Message | Forwarded:
     if code == APPEND_ENTRIES_RESULT:
         return _decode_result(fields)
     if code == FORWARD_RESULT:
-        return (code, tuple([(conn_id, _messages(frame)) for conn_id, frame in fields[0]]))
+        results = tuple([(conn_id, _messages(frame)) for conn_id, frame in fields[0]])
+        match results:
+            case [(0, [(0, kind_code, *values)])] if kind_code == STANDING:
+                return (STANDING, _standing(values))
+        return (code, results)
     if code not in _KINDS:
         return (code, fields[0])
     kind = _KINDS[code]
@@ -188,6 +223,14 @@ def decode(payload: bytes) -> Message | Forwarded:
         named["meta"] = meta = SnapshotMeta(*named["meta"])
         decode_membership(meta.membership)
     return kind(**named)
+
+
+def _standing(values: list[Any]) -> Standing:
+    """Ignore the fields that a newer build appends."""
+    known = values[: len(Standing._fields)]
+    if list(map(type, known)) != list(map(type, Standing())):
+        raise BadFrame("a standing has invalid fields")
+    return Standing(*known)
 
 
 def _messages(payload: bytes) -> tuple[Any, ...]:

@@ -38,10 +38,11 @@ from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.due_commands import has_sweeps
+from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
-from raftlock.replica.leader.slow_disk import DiskGuard, hand_over
+from raftlock.replica.leader.slow_disk import DiskGuard
 from raftlock.replica.leader.table_limit import TableLimit
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.replica.leases.clock import LeaseClock
@@ -118,7 +119,18 @@ class Replica:
             log_writer=self.log_writer,
             effects=self._effects,
         )
+        self.status = ReplicaStatus(self)
+        self.handover = Handover(
+            config=config,
+            raft=raft,
+            leadership=self.leadership,
+            clients=self.clients,
+            effects=self._effects,
+            could_lead=self.status.could_lead,
+            clock=self.clock,
+        )
         self.members = Members(
+            handover=self.handover,
             node_id=config.node_id,
             incarnation=config.incarnation,
             cluster_id=config.cluster_id,
@@ -164,7 +176,6 @@ class Replica:
             outbox=self.outbox,
             counters=counters,
         )
-        self.status = ReplicaStatus(self)
         self.admission = Admission(
             node_id=config.node_id,
             raft=raft,
@@ -244,6 +255,7 @@ class Replica:
                 self.refusals,
                 self.applier,
                 self._stalls,
+                self.handover,
                 self.watches,
                 self.key_watches,
             ),
@@ -260,13 +272,19 @@ class Replica:
     # Input, buffered until the next turn
 
     def client_opened(
-        self, conn_id: int, address: str, principal: str = "", *, gateway: bool = False
+        self,
+        conn_id: int,
+        address: str,
+        principal: str = "",
+        *,
+        gateway: bool = False,
+        proxied: bool = False,
     ) -> None:
         """Register a new client connection. Connection ids are never reused.
 
         Only a connection of the etcd `gateway` may send key requests.
         """
-        self.clients.opened(conn_id, address, principal, gateway=gateway)
+        self.clients.opened(conn_id, address, principal, gateway=gateway, proxied=proxied)
 
     def allow(self, access: Access) -> bool:
         """Apply a new access file, and close the connections whose key it no longer lists.
@@ -426,9 +444,10 @@ class Replica:
         if leads:
             self.leadership.begin_turn(applier.table, stamp_us)
             self.leadership.backups.begin_turn(stamp_us, wall_us)
+        paused = self.admission.leaderless.paused = self.handover.pauses
         self.admission.turn(stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
-        is_tick = now_us >= self.ticks.due_us
+        is_tick = now_us >= self.ticks.due_us or paused
         if leads:
             self._may_be_due |= is_tick
             self._propose(applier.table, stamp_us, wall_us)
@@ -460,7 +479,7 @@ class Replica:
         if has_own and self.leadership.serving and self.proposer.allowed:
             # Collect expiries only when they can be proposed at once. A lease that falls due during
             # a log write can then still be renewed.
-            self.leadership.due.propose(table, stamp_us, self.admission.handled_until_us(stamp_us))
+            self.leadership.due.propose(table, stamp_us, self._handled_until_us(stamp_us))
             self._may_be_due = self.leadership.leases.has_due(stamp_us)
             if self.versions.version_max > table.version:
                 self._raise_version()
@@ -468,6 +487,10 @@ class Replica:
         if self.leadership.member_requests:
             self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
         self.proposer.propose(table, stamp_us=stamp_us, wall_us=wall_us)
+
+    def _handled_until_us(self, stamp_us: int) -> int:
+        """Return the time up to which leases may expire. During a pause, any node may hold a renewal (L3)."""
+        return min(self.admission.handled_until_us(stamp_us), self.handover.began_us or stamp_us)
 
     def _serve_key_watches(self, now_us: int) -> None:
         self.key_watches.turn(now_us)
@@ -492,10 +515,13 @@ class Replica:
                 if peer == self.raft.leader_id:
                     self.applier.leader_lost(now_us)
                 self.admission.peer_lost(peer)
+                self.handover.standings.forget(peer)
                 self.raft.link_lost(peer, now_us)
             elif isinstance(message, tuple):
                 if message[0] == peer_messages.MEMORY:
                     (self._memory_sizes[peer],) = message[1]
+                elif isinstance(message[1], peer_messages.Standing):
+                    self.handover.standings.received(peer, message[1], now_us)
                 elif message[0] == peer_messages.WATCHES_KEYS:
                     self._prompt_commits.asked(peer, now_us)
                 else:
@@ -620,6 +646,7 @@ class Replica:
         self.log_writer.seal(now_us)
         self._commit_notes.tick(now_us)
         self._report_rollbacks()
+        self.handover.tick(now_us)
         self._maintenance.turn(now_us)
         self._effects.audit_jobs += self.recorder.take_jobs(now_us)
 
@@ -631,10 +658,6 @@ class Replica:
         self._rolled_back = found
 
     # Shutdown
-
-    def hand_over(self, now_us: int) -> bool:
-        """Start a leadership transfer to the best candidate. Return False if there is none."""
-        return hand_over(self.raft, now_us)
 
     def stop(self) -> None:
         """Close all client connections, and flush the audit log and the commit index."""

@@ -10,6 +10,7 @@ from raftlock.replica.apply import Applier
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leases.clock import LeaseClock
@@ -28,6 +29,7 @@ class ReplicaView(Protocol):
     clock: LeaseClock
     admission: Admission
     leadership: Leadership
+    handover: Handover
     proposer: Proposer
     log_writer: LogWriter
     applier: Applier
@@ -54,8 +56,11 @@ class ReplicaStatus:
         raft, table, config = replica.raft, replica.applier.table, replica.config
         member = raft.membership.get(config.node_id)
         oldest = replica.recorder.oldest
+        preference = config.leader_preference
         optional: dict[str, int | str] = {
             "full": self._full(),
+            "draining": replica.handover.draining,
+            "leader_preference": "" if preference == "neutral" else preference,
             "refuses_ms": table.refuses_ms,
             "rolled_back": ",".join(map(str, sorted(raft.rolled_back))),
             "reload_failed": ",".join(self.reload_failed),
@@ -85,6 +90,10 @@ class ReplicaStatus:
             "voters_up": self._voters_up(),
             **{name: value for name, value in optional.items() if value},
         }
+
+    def could_lead(self) -> bool:
+        """Return whether this node would serve well as the leader."""
+        return not self._full() and self._voters_up() > len(self._replica.raft.state.voters) // 2
 
     def _full(self) -> str:
         """Return what is out of space, or "". A leader refuses acquires with this reason."""

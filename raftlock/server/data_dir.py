@@ -221,6 +221,7 @@ class DataDir:
                 cluster_id=self.cluster_id,
                 logged_renewal_ttl_ms=self.logged_renewal_ttl_ms,
                 election_min_us=config.election_min_ms * 1_000,
+                leader_preference=config.leader_preference,
                 snapshot_log_size=config.snapshot_log_size,
                 audit=self.audit is not None,
                 audit_ships=bool(config.audit_tier),

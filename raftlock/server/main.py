@@ -90,8 +90,14 @@ async def _serve(config: ServerConfig, store: DataDir) -> None:
     stopping: set[asyncio.Task[None]] = set()
 
     def stop(name: str) -> None:
-        logs.event(log, "stopping", why=name)
-        stopping.add(loop.create_task(node.stop()))
+        if stopping:
+            logs.event(log, "stopping_now", why=name)
+            node.stop_now()
+            return
+        # Service managers send SIGTERM. The other signals come from a terminal, where somebody is waiting.
+        drain_ms = config.drain_ms if name == "SIGTERM" else 0
+        logs.event(log, "stopping", why=name, drain_ms=drain_ms)
+        stopping.add(loop.create_task(node.stop(after_ms=drain_ms)))
 
     ending = [signal.SIGTERM, signal.SIGINT]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # which `nohup` wants

@@ -35,7 +35,7 @@ from raftlock.server.net.client_listener import ClientListener
 from raftlock.server.net.listening import check_free, listen
 from raftlock.server.net.peer_listener import PeerListener
 from raftlock.server.net.peers import Peers
-from raftlock.server.runtime import gc_policy
+from raftlock.server.runtime import gc_policy, shutdown
 from raftlock.server.runtime.disk_thread import DiskThread
 from raftlock.server.runtime.memory import memory_limit
 from raftlock.server.runtime.rlimit import Descriptors, file_limit
@@ -50,9 +50,6 @@ from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Member, Membership
 
 log = logging.getLogger("raftlock.node")
-
-TRANSFER_TIMEOUT_S = 1.0
-"""How long a stopping leader waits for its leadership transfer."""
 
 
 class Node:
@@ -71,6 +68,8 @@ class Node:
         self._failure: BaseException | None = None
         self._stopped = asyncio.Event()
         self._stopping = False
+        self.draining = False
+        """Whether the node has been told to stop. It is not ready, but serves until it is `stopping`."""
         self._turn_due = False
         self._timer = TurnTimer(self._loop, clock=self._now_us, due=self._wake_after_io)
         self._connections: dict[int, ClientPort] = {}
@@ -115,6 +114,8 @@ class Node:
             self._client_listener.incoming,
             tls=self.certificates.for_clients,
             refused=self._client_listener.tls_failed,
+            proxies=self._config.proxies,
+            bad_header=self._client_listener.bad_header,
         )
         try:
             self.reloader.start()
@@ -197,34 +198,36 @@ class Node:
             self._failure = error
         self._stopped.set()
 
-    async def stop(self) -> None:
-        """Transfer leadership, disconnect the clients, and make `run` return."""
-        if self._stopping:
+    async def stop(self, *, after_ms: int = 0) -> None:
+        """Stop being ready, serve for `after_ms`, drain, and make `run` return."""
+        if self.draining:
             return
-        self._stopping = True
+        self.draining = True
         try:
-            await self._leave()
+            if self._replica is not None:
+                self._replica.handover.draining = True
+                await asyncio.sleep(after_ms / 1_000)
+                await shutdown.drain(self._replica, self._stop_gateways, self.wake)
         finally:
-            # Even after a bug: the node already refuses clients, and would ignore a second signal.
-            self._stopped.set()
+            self.stop_now()
 
-    async def _leave(self) -> None:
-        replica = self._replica
-        if replica is not None:
-            until = self._loop.time() + TRANSFER_TIMEOUT_S
-            if replica.hand_over(self._now_us()):
-                self.wake()
-                # The replica does not signal the end of its leadership, so poll.
-                while replica.is_leader and self._loop.time() < until:  # noqa: ASYNC110
-                    await asyncio.sleep(0.01)
-            if self._http is not None:
-                await self._http.withdraw()
-            if self.gateway is not None:
-                await self.gateway.withdraw()
-            replica.stop()
-            self._turn()
-        for connection in list(self._connections.values()):
-            connection.close()
+    async def _stop_gateways(self) -> None:
+        self._stopping = True
+        running = [gateway for gateway in (self._http, self.gateway) if gateway is not None]
+        await asyncio.gather(*(gateway.withdraw() for gateway in running))
+
+    def stop_now(self) -> None:
+        """Disconnect the clients, and make `run` return."""
+        self.draining = self._stopping = True
+        try:
+            if self._replica is not None and not self._stopped.is_set():
+                self._replica.stop()
+                self._turn()
+            for connection in list(self._connections.values()):
+                connection.close()
+        finally:
+            # Even after a bug, since the node already refuses clients.
+            self._stopped.set()
 
     # Turns
 
@@ -392,7 +395,11 @@ class Node:
         self._connections[port.tag] = port
         self._count(port, 1)
         self._replica.client_opened(
-            port.tag, port.address, port.principal, gateway=isinstance(port, GatewayConnection)
+            port.tag,
+            port.address,
+            port.principal,
+            gateway=isinstance(port, GatewayConnection),
+            proxied=isinstance(port, Connection) and bool(port.stated_address),
         )
         return ""
 
@@ -551,7 +558,7 @@ class Node:
         self.meter.http_refused[reason] += 1
 
     async def listen_http(
-        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str], None]
+        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str, str], None]
     ) -> Callable[[], None]:
         """Open the HTTP port, and return the function that closes it."""
         listener = await listen(
@@ -559,6 +566,8 @@ class Node:
             *self._config.listeners["http_address"],
             incoming,
             tls=self.certificates.for_clients,
-            refused=refused,
+            refused=lambda address, why: refused(address, "tls", why),
+            proxies=self._config.proxies,
+            bad_header=lambda address, why: refused(address, "proxy_header", why),
         )
         return listener.close

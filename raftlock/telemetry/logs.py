@@ -24,6 +24,8 @@ EVENTS = {
     "peers_outdated": "The cluster has voters that are `unlisted` in `peers`. Add them before the next restart.",
     "elected": "This node won an election.",
     "serving": "This leader has applied an entry of its term and serves requests.",
+    "transferring": "This leader begins a planned transfer of leadership `to` a node, because it was `requested`, by `preference`, or it is `stopping`.",
+    "transfer_failed": "The node that leadership was to go `to` did not take over in time. This node still leads.",
     "handing_over": "This leader transfers leadership because of `disk_full`, or `disk_slow`: a write outlasted `election_min_ms` while the others committed.",
     "stepped_down": "This node is no longer the leader.",
     "leader": "This node learned of a new leader.",
@@ -73,7 +75,8 @@ EVENTS = {
     "http_refused": "An HTTP request was refused. `reason` is `overloaded` or `host`. Rate-limited.",
     "http_failed": "A bug in an HTTP handler. The client got status 500 with the `request_id`.",
     "failed": "The node exits because of a bug, a disk error or an unusable data directory.",
-    "stopping": "The node received a signal to stop.",
+    "stopping": "The node received a signal to stop. It keeps serving for `drain_ms`.",
+    "stopping_now": "The node received a second signal, and stops without draining.",
     "stopped": "The node has stopped.",
 }
 """The meaning of each event. Anything that a library logs appears as the event `log`."""
@@ -82,6 +85,7 @@ LEVELS: Mapping[str | tuple[str, object], int] = {
     "request": logging.DEBUG,
     "audit_full": logging.WARNING,
     "handing_over": logging.WARNING,
+    "transfer_failed": logging.WARNING,
     "disk_full": logging.WARNING,
     "member_rolled_back": logging.ERROR,
     "snapshot_no_room": logging.WARNING,

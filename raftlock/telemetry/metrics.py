@@ -160,6 +160,7 @@ METRICS = (
 BY_NAME = {metric.name: metric for metric in METRICS}
 
 _TLS = "the TLS handshake failed: no TLS, or a missing or rejected certificate"
+_PROXY_HEADER = "a trusted proxy sent an invalid PROXY protocol header, or nothing for 5 s"
 _NO_HELLO = "no HELLO within 5 s"
 _TOO_LARGE = "a frame exceeded the size limit"
 _UNREAD = "the other side stopped reading"
@@ -168,6 +169,7 @@ _HALF_OPEN = "half-open connection: no reply to TCP probes for {} s"
 CLIENT_REASONS = {
     "limit": "the open file limit was reached",
     "no_cluster": "the node is not bootstrapped",
+    "proxy_header": _PROXY_HEADER,
     "stopping": "the node is shutting down",
     "tls": _TLS,
     "no_hello": _NO_HELLO,
@@ -201,6 +203,7 @@ PEER_REASONS = {
 """The same for peer connections, incoming and outgoing."""
 HTTP_REASONS = {
     "limit": "4,096 connections or the open file limit; the one longest without a complete request is closed, else the new one",
+    "proxy_header": _PROXY_HEADER,
     "tls": _TLS,
     "slow": "the request headers took more than 10 s",
     "bad_http": "malformed HTTP",

@@ -15,6 +15,7 @@ from typing import Protocol, cast
 
 from raftlock.transport.dialer import Dialer
 from raftlock.transport.frames import FramedProtocol, frame, read_view, size_at
+from raftlock.transport.proxies import Proxied
 from raftlock.transport.tls import shown_name
 from raftlock_wire import limits
 from raftlock_wire.errors import FrameTooLarge
@@ -61,7 +62,10 @@ def is_silence(error: Exception | None) -> bool:
 
 
 def address_text(transport: asyncio.BaseTransport) -> str:
-    """Return the remote address as host:port."""
+    """Return the client's address as host:port: the remote one, unless a trusted proxy stated another."""
+    protocol = transport.get_protocol()
+    if isinstance(protocol, Proxied) and protocol.stated_address:
+        return protocol.stated_address
     peer = transport.get_extra_info("peername")
     return f"{peer[0]}:{peer[1]}" if peer else "unknown"
 
@@ -116,7 +120,7 @@ class Closer:
             asyncio.get_running_loop().call_soon(self._close_some)
 
 
-class Connection(FramedProtocol):
+class Connection(FramedProtocol, Proxied):
     """A framed connection, either accepted or made by a Link."""
 
     def __init__(

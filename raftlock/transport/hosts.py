@@ -21,6 +21,11 @@ def ip_of(host: str) -> IPv4Address | IPv6Address | None:
         return None
 
 
+def unmapped(ip: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
+    """Return an IPv4 address as such, if a socket that serves both families shows it as IPv6."""
+    return (ip.ipv4_mapped or ip) if isinstance(ip, IPv6Address) else ip
+
+
 def canonical(host: str) -> str:
     """Return one spelling for all the ways to write a host."""
     ip = ip_of(host)
@@ -57,11 +62,11 @@ class Networks:
         return bool(self.ranges)
 
     def __contains__(self, host: str) -> bool:
-        ip = ip_of(host)
-        if isinstance(ip, IPv6Address):
-            # This is how a socket that listens on both families shows an IPv4 client.
-            ip = ip.ipv4_mapped or ip
-        return ip is not None and any(ip in network for network in self.ranges)
+        ip = ip_of(host) if self.ranges else None
+        return ip is not None and any(unmapped(ip) in network for network in self.ranges)
+
+
+NOBODY = Networks()
 
 
 def _network(entry: str) -> IPv4Network | IPv6Network:

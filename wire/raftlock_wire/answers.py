@@ -244,6 +244,10 @@ class Forced(Answer, kw_only=True):
     now: bool
 
 
+class Successor(Answer, kw_only=True):
+    node_id: int
+
+
 class RecoveryWait(Answer, kw_only=True):
     remaining_ms: int
 

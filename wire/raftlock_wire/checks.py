@@ -252,6 +252,11 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "after": _or_nil(_cursor),
     },
     Op.WATCH_ACK: {"watch": _number, "more": _boolean},
+    Op.TRANSFER_LEADER: {
+        "node_id": _integer(0, 65_535),
+        "leader_id": _integer(0, 65_535),
+        "reason": _reason,
+    },
     Op.BACKUP: {"cursor": _text(0, limits.CURSOR_SIZE_MAX)},
 }
 """For each request that a client may send: the fields after its code and id, in order."""

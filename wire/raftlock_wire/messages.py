@@ -53,6 +53,7 @@ class Op(IntEnum):
     WATCH = 27
     WATCH_ACK = 28
     """Ask for a watch's next changes, or close it."""
+    TRANSFER_LEADER = 29
     IDENTIFY_NODE = 30
     """Have the node that is asked find out which node is at a peer address."""
     BACKUP = 31

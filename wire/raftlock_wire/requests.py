@@ -342,6 +342,13 @@ class RemoveMember(MemberRequest, tag=int(Op.REMOVE_MEMBER)):
     reason: Name = ""
 
 
+class TransferLeader(Request, tag=int(Op.TRANSFER_LEADER)):
+    node_id: int
+    """0 lets the leader choose, provided that it is still `leader_id`."""
+    leader_id: int
+    reason: str
+
+
 class GetSettings(Request, tag=int(Op.SETTINGS)):
     pass
 

@@ -75,7 +75,7 @@ OPERATIONS = tuple(
     sorted(
         {_NAMES[kind.code] for kind in _SHOWN if kind not in (*_TIMERS, r.MemberChange)}
         | {_NAMES[kind.code] for kind in r.MemberRequest.__subclasses__()}
-        | {*_EFFECTS, *key_rows.OPERATIONS.values(), "membership"}
+        | {*_EFFECTS, *key_rows.OPERATIONS.values(), "membership", "members"}
     )
 )
 """Every other operation that a row may have."""

@@ -212,6 +212,18 @@ class SyncQueries(ABC):
             lambda client: client.remove_member(node_id, incarnation=incarnation, reason=reason)
         )
 
+    def transfer_leader(self, node_id: int | None = None, *, reason: str) -> int:
+        """Move leadership to a voter, and return the new leader's ID once it serves.
+
+        Args:
+            node_id: The new leader. By default the leader chooses the best other voter.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The node cannot lead now, or did not take over.
+        """
+        return self._ask(lambda client: client.transfer_leader(node_id, reason=reason))
+
     # Cluster settings
 
     def settings(self) -> dict[str, int | str]:

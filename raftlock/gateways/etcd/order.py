@@ -31,6 +31,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     """The path of the node's access file, which only the node reads."""
     own_hosts: list[str] = []
     http_host_patterns: list[str] = []
+    trusted_proxies: str = ""
     tls_cert: str = ""
     tls_key: str = ""
     tls_ca: str = ""

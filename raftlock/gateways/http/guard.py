@@ -12,6 +12,7 @@ from typing import Protocol, cast
 
 from raftlock.gateways.local.deadline import Deadline
 from raftlock.transport.connections import address_text, is_silence, tune
+from raftlock.transport.proxies import Proxied
 from raftlock_wire.limits import (
     CLIENT_SILENCE_MS,
     HTTP_HEADER_TIMEOUT_S,
@@ -106,7 +107,7 @@ class Guards:
             self._idle[transport] = guard
 
 
-class Guard(asyncio.Protocol):
+class Guard(asyncio.Protocol, Proxied):
     """Wraps aiohttp's protocol to enforce the header and idle timeouts."""
 
     def __init__(self, guards: Guards, make_inner: Callable[[], asyncio.Protocol]) -> None:

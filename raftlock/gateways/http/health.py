@@ -53,7 +53,7 @@ class NodeHandlers:
                 "unavailable",
                 "this node has no cluster yet: run `raftlock bootstrap` or `raftlock members add`",
             )
-        if self._node.stopping:
+        if self._node.draining:
             raise Problem("unavailable", "this node is being stopped")
         if not replica.ready:
             raise Problem("unavailable", "this node has no leader that can serve requests")

@@ -186,7 +186,7 @@ async def _read_on(content: StreamReader, begin: bytes) -> bytes:
 def caller_of(request: web.BaseRequest) -> Caller:
     """Identify the caller. The bearer token is its API key."""
     credentials = bodies.bearer(request.headers.get("Authorization"))
-    caller = cast("Protocol", request.protocol).caller(credentials)
+    caller = cast("Protocol", request.protocol).caller(request, credentials)
     request[CALLER] = caller
     return caller
 

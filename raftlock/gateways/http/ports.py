@@ -9,6 +9,7 @@ from raftlock.gateways.http.hosts import HostSettings
 from raftlock.gateways.ports import LocalNode, Priority
 from raftlock.replica.replica import Replica
 from raftlock.telemetry.exposition import Samples
+from raftlock.transport.hosts import Networks
 
 
 class HttpSettings(HostSettings, Protocol):
@@ -21,6 +22,10 @@ class HttpSettings(HostSettings, Protocol):
     @property
     def metrics(self) -> str:
         """Return "on" if /metrics is served."""
+
+    @property
+    def proxies(self) -> Networks:
+        """Return the addresses whose X-Forwarded-For is believed."""
 
 
 class ConnectionBudget(ConnectionLimit, Protocol):
@@ -54,7 +59,11 @@ class HttpHost(LocalNode, Protocol):
 
     @property
     def stopping(self) -> bool:
-        """Return whether the node is shutting down."""
+        """Return whether the node is shutting down, and refuses new requests."""
+
+    @property
+    def draining(self) -> bool:
+        """Return whether the node has been told to stop, even if it still serves."""
 
     @property
     def gateway_is_down(self) -> bool:
@@ -70,6 +79,6 @@ class HttpHost(LocalNode, Protocol):
         """Count a refused or dropped connection."""
 
     async def listen_http(
-        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str], None]
+        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str, str], None]
     ) -> Callable[[], None]:
-        """Open the HTTP port, and return the function that closes it. `refused` is told of failed TLS handshakes."""
+        """Open the HTTP port, and return the function that closes it. `refused` takes an address, a label and a message."""

@@ -17,6 +17,8 @@ from raftlock.gateways.http.problems import CONTENT_TYPE, Problem
 from raftlock.gateways.local.model import Caller
 from raftlock.telemetry import logs
 from raftlock.transport.connections import address_text
+from raftlock.transport.hosts import NOBODY, Networks
+from raftlock.transport.proxies import forwarded_for
 from raftlock.transport.tls import shown_name
 
 log = logging.getLogger("raftlock.http")
@@ -30,7 +32,7 @@ class Protocol(web.RequestHandler):
     It calls `bad_http` for each malformed request, and `caller_left` for each caller that will send no more.
     """
 
-    __slots__ = ("_bad_http", "_caller", "_caller_left")
+    __slots__ = ("_bad_http", "_caller", "_caller_left", "_forwarded", "_proxies")
 
     def __init__(
         self,
@@ -39,6 +41,7 @@ class Protocol(web.RequestHandler):
         bad_http: Callable[[], None],
         caller_left: Callable[[Caller], None],
         idle_timeout_s: float,
+        proxies: Networks = NOBODY,
     ) -> None:
         super().__init__(
             manager,
@@ -51,17 +54,32 @@ class Protocol(web.RequestHandler):
         self._bad_http = bad_http
         self._caller_left = caller_left
         self._caller: Caller | None = None
+        self._proxies = proxies
+        self._forwarded = ""
+        """The address that X-Forwarded-For gave for `_caller`, if any."""
 
-    def caller(self, credentials: str | None) -> Caller:
+    def forwarded_address(self, request: web.BaseRequest) -> str:
+        """Return the client's address if a trusted proxy states one in this request, and otherwise ""."""
+        if not self._proxies or self.transport is None:
+            return ""
+        headers = request.headers.getall("X-Forwarded-For", ())
+        return (
+            forwarded_for(address_text(self.transport), headers, self._proxies) if headers else ""
+        )
+
+    def caller(self, request: web.BaseRequest, credentials: str | None) -> Caller:
         """Return who sends a request with this API key. A proxy may send those of many on one connection."""
-        if self._caller is not None and _same_key(self._caller.credentials, credentials):
-            return self._caller
+        forwarded, last = self.forwarded_address(request), self._caller
+        if last and forwarded == self._forwarded and _same_key(last.credentials, credentials):
+            return last
         self._forget_caller()
+        self._forwarded = forwarded
         if self.transport is None:
             return Caller(address="unknown", credentials=credentials)
         self._caller = Caller(
-            address=address_text(self.transport),
-            principal=shown_name(self.transport),
+            address=forwarded or address_text(self.transport),
+            # The certificate of a connection that forwards requests is the proxy's, not the caller's.
+            principal="" if forwarded else shown_name(self.transport),
             credentials=credentials,
             stays=True,
         )

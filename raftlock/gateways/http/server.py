@@ -7,6 +7,7 @@ import secrets
 import time
 from collections.abc import Callable
 from functools import partial
+from http import HTTPStatus
 from typing import cast
 
 from aiohttp import web
@@ -98,20 +99,19 @@ class HttpServer:
         server = self._runner.server
         assert server is not None
         bad_http = partial(self._node.count_http_refusal, "bad_http")
+        proxies = self._node.config.proxies
         self._guards = Guards(
             lambda: Protocol(
                 server,
                 bad_http=bad_http,
                 caller_left=self._client.caller_left,
                 idle_timeout_s=HTTP_IDLE_TIMEOUT_S,
+                proxies=proxies,
             ),
             self._refused,
             self._node.descriptors,
         )
-        self._close_port = await self._node.listen_http(
-            self._guards.incoming,
-            lambda address, why: self._refused(address, "tls", why),
-        )
+        self._close_port = await self._node.listen_http(self._guards.incoming, self._refused)
 
     def _refused(self, address: str, reason: str, why: str) -> None:
         self._node.count_http_refusal(reason)
@@ -122,7 +122,7 @@ class HttpServer:
         return self._guards is not None and self._guards.evict()
 
     async def withdraw(self) -> None:
-        """Withdraw the waiting acquires before the node stops."""
+        """Withdraw the waiting acquires, and let the other requests finish, before the node stops."""
         await self._client.withdraw(within_s=STOP_TIMEOUT_S)
 
     async def stop(self) -> None:
@@ -153,6 +153,11 @@ class HttpServer:
                 response = await handler(request)
             except (Problem, Refused, NotServed) as error:
                 response = _refusal(error, request_id)
+                if self._node.stopping and _proxy_may_retry(request, error):
+                    response.set_status(HTTPStatus.TOO_EARLY)
+            if self._node.draining:
+                # The client's next connection goes to a node that stays.
+                response.force_close()
             code = str(response.status)
             response.headers["X-Request-Id"] = request_id
             return response
@@ -196,6 +201,7 @@ class HttpServer:
             return
         why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
         address = "unknown" if request.transport is None else address_text(request.transport)
+        address = cast("Protocol", request.protocol).forwarded_address(request) or address
         self._node.warn("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
 
@@ -244,6 +250,19 @@ def id_of(request: web.BaseRequest) -> str:
     given = request.headers.get("X-Request-Id", "")
     fits = 1 <= len(given) <= REQUEST_ID_SIZE_MAX and given.isascii() and given.isprintable()
     return given if fits else new_id()
+
+
+def _proxy_may_retry(request: web.BaseRequest, error: Problem | Refused | NotServed) -> bool:
+    """Return whether to answer 425 instead of 503, for a proxy that has asked for it.
+
+    A 503 can also mean an unknown outcome, and a proxy cannot read the body to tell the two apart.
+    """
+    if not isinstance(error, NotServed) or request.headers.get("Raftlock-Retry-Status") != "425":
+        return False
+    is_keyed = "Idempotency-Key" in request.headers and request.path.endswith("/acquire")
+    return problem_of(error).status == HTTPStatus.SERVICE_UNAVAILABLE and (
+        is_keyed or not error.unknown
+    )
 
 
 def _refusal(error: Problem | Refused | NotServed, request_id: str) -> web.Response:

@@ -50,6 +50,7 @@ from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
+STOP_POLL_S = 0.005
 SERIALS_TRIED_MAX = 8
 """Attempts at the next serial of a grant's metadata, which concurrent changes may take first."""
 
@@ -105,6 +106,8 @@ class LocalClient:
         self._withdrawals: set[asyncio.Task[None]] = set()
         self._unkeyed: dict[Acquisition, asyncio.Future[None]] = {}
         """Acquires in progress without an idempotency key, each with a future that completes when it ends."""
+        self._brief = 0
+        """Other operations in progress, apart from watches and blocking acquires."""
 
     @property
     def withdrawals(self) -> int:
@@ -124,12 +127,16 @@ class LocalClient:
         """Remove waiters without an idempotency key from their queues, while the node can still do so.
 
         Otherwise each would be offered the lock after the node has stopped, and block it until the offer expires.
+        Operations that do not block get the same time to finish.
         """
+        until_s = self.clock() + within_s
         for acquisition in self._unkeyed:
             acquisition.node_stops()
         pending = [*self._unkeyed.values(), *self._withdrawals]
         if pending:
             await asyncio.wait(pending, timeout=within_s)
+        while self._brief and self.clock() < until_s:  # noqa: ASYNC110 - an event would cost every request
+            await asyncio.sleep(STOP_POLL_S)
 
     async def stop(self) -> None:
         """Abandon the remaining withdrawals. Session and lease expiry will clean up."""
@@ -159,12 +166,15 @@ class LocalClient:
         ended = asyncio.get_running_loop().create_future()
         if key is None:
             self._unkeyed[acquisition] = ended
+        is_brief = key is not None and not request.wait_ms
+        self._brief += is_brief
         try:
             lease = await acquisition.run()
         except BaseException:
             self._finish(caller, connection, acquisition)
             raise
         finally:
+            self._brief -= is_brief
             self._unkeyed.pop(acquisition, None)
             ended.set_result(None)
         return Acquired(lease, acquisition, partial(self._finish, caller, connection, acquisition))
@@ -323,9 +333,11 @@ class LocalClient:
         """Yield a connection for one operation, and the time by which that must be answered."""
         self._admit(caller, priority)
         connection = self._pool.take(caller)
+        self._brief += 1
         try:
             yield connection, self.clock() + ANSWER_TIMEOUT_S
         finally:
+            self._brief -= 1
             self._pool.give_back(caller, connection)
 
     async def _call(self, caller: Caller, priority: Priority, op: Op, *fields: object) -> Reply:

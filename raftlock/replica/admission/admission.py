@@ -288,7 +288,9 @@ class Admission:
 
     def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
         """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM."""
-        if self._leadership.serving:
+        if self.leaderless.expects_leader and origin.local:
+            self._keep_for_leader(origin, frame)
+        elif self._leadership.serving:
             table = self._applier.table
             if table.version < ALL_LOGGED_SINCE:
                 refused = refusals_by_version(frame.logged, table.version)
@@ -299,8 +301,6 @@ class Admission:
             if self._counters is not None:
                 self._counters.forwarded += len(frame.requests)
             self._forwarder.frame(origin, frame.payload)
-        elif origin.local and self.leaderless.expects_leader:
-            self._keep_for_leader(origin, frame)
         else:
             why = "no leader is known" if origin.local else "this node is not the leader"
             self._refuse(origin, [NoQuorum(id=request.id, why=why) for request in frame.requests])

@@ -38,6 +38,7 @@ class ClientConnection:
         "opening",
         "outstanding",
         "principal",
+        "proxied",
         "rights",
         "routed",
         "waiting_size",
@@ -61,6 +62,8 @@ class ClientConnection:
         are answered, so that reusing an id for another request cannot clear it."""
         self.gateway = False
         """Whether it comes from this node's etcd gateway, and so may send key requests."""
+        self.proxied = False
+        """Whether a trusted proxy stated its address."""
         self.client_name = ""
         self.greeted = False
         """Whether its hello was accepted."""

@@ -53,7 +53,15 @@ class Clients:
         self._access: Access | None = None
         """The access rules, or None if everything is allowed."""
 
-    def opened(self, conn_id: int, address: str, principal: str, *, gateway: bool = False) -> None:
+    def opened(
+        self,
+        conn_id: int,
+        address: str,
+        principal: str,
+        *,
+        gateway: bool = False,
+        proxied: bool = False,
+    ) -> None:
         """Register a new connection."""
         # Ids start at a random value in each process, and so do these numbers. A late result for
         # an earlier process therefore matches no connection.
@@ -62,6 +70,7 @@ class Clients:
             node=NO_NODE, conn_id=conn_id, principal=principal, address=address
         )
         origin.gateway = gateway
+        origin.proxied = proxied
 
     def resume(self) -> list[int]:
         """Unpause the connections that can take input again, and return their ids."""
@@ -121,7 +130,9 @@ class Clients:
             return Forbidden(id=request.id, status=status, final=False, why=UNKNOWN_KEY)
         origin.greeted = True
         origin.client_name = request.client_name
-        nodes = [(m.node_id, m.client_address) for m in membership.members]
+        # A client behind a proxy would leave it for the leader's address, which it may not be able to reach.
+        members = () if origin.proxied else membership.members
+        nodes = [(m.node_id, m.client_address) for m in members]
         bounds = {
             "frame_size_max": limits.FRAME_SIZE_MAX,
             "frame_messages_max": limits.FRAME_MESSAGES_MAX,
@@ -154,6 +165,11 @@ class Clients:
         return revoked
 
     # Forwarding (R7)
+
+    @property
+    def awaits_leader(self) -> bool:
+        """Return whether a forwarded request is unanswered."""
+        return bool(self._forwarding)
 
     def forwarded(self, origin: ClientConnection, requests: Sequence[Request]) -> None:
         """Record requests that were forwarded to the leader."""

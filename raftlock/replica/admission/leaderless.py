@@ -1,4 +1,4 @@
-"""Requests that arrive while no leader is known, kept briefly for the next one.
+"""Requests that arrive without a leader or during a transfer, kept briefly for the next leader.
 
 An election usually takes less time than a client's pause between two attempts.
 """
@@ -22,7 +22,9 @@ class PendingForLeader:
         self._known_us = 0
         """When a leader was last known, or the time of the first turn."""
         self.expects_leader = False
-        """Whether the leader has been missing so briefly that requests are kept."""
+        """Whether requests are kept: the node is paused, or has only just lost its leader."""
+        self.paused = False
+        """Whether requests are kept even though there is a leader."""
 
     def __len__(self) -> int:
         return len(self._frames)
@@ -31,7 +33,8 @@ class PendingForLeader:
         """Record whether a leader is known now."""
         if leader_known or not self._known_us:
             self._known_us = now_us
-        self.expects_leader = not leader_known and now_us < self._known_us + LEADERLESS_MS * 1_000
+        is_recent = now_us < self._known_us + LEADERLESS_MS * 1_000
+        self.expects_leader = is_recent and (self.paused or not leader_known)
 
     @property
     def wake_us(self) -> int | None:

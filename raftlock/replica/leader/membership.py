@@ -1,27 +1,43 @@
-"""Requests that list or change the members, and the rules for refusing a change (Raft thesis, 4)."""
+"""Requests that list or change the members or the leader, and the rules for refusing a change (Raft thesis, 4)."""
 
 from typing import NamedTuple
 
-from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft
+from msgspec.structs import replace
+
+from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft, Role
 from raftlock.replica.admission.classify import overloaded
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
+from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.read_index import Read
+from raftlock.replica.leader.successors import Refusal, objection
 from raftlock_wire import limits
-from raftlock_wire.answers import Answer, MemberInfo, MemberList, NoQuorum, Refused, Unknown
+from raftlock_wire.answers import (
+    Answer,
+    MemberInfo,
+    MemberList,
+    NoQuorum,
+    Refused,
+    Successor,
+    Unknown,
+)
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, NodeId
 from raftlock_wire.membership import Member, Membership, decode_membership
-from raftlock_wire.requests import AddMember, MemberChange, MemberRequest, PromoteMember
+from raftlock_wire.messages import Op
+from raftlock_wire.requests import (
+    AddMember,
+    MemberChange,
+    MemberRequest,
+    PromoteMember,
+    TransferLeader,
+)
 from raftlock_wire.status import Status
 
-
-class Refusal(NamedTuple):
-    """Why a change is refused: a code for programs, and a text for people."""
-
-    cause: str
-    why: str
+_NO_SUCCESSOR = Refusal(
+    "no_successor", "no other voter is up, caught up and able to lead: see `raftlock status`"
+)
 
 
 class Seen(NamedTuple):
@@ -125,17 +141,23 @@ def _with_majority(new: Membership, seen: Seen) -> Membership | Refusal:
     return new
 
 
-def _record(read: Read, request: MemberRequest, status: Status, why: str) -> MemberChange:
+def _record(
+    read: Read, request: MemberRequest | TransferLeader, status: Status, why: str
+) -> MemberChange:
     """Return the audit's record of who asked for a change, and how it was answered."""
+    asked, reason = request.code, request.reason
+    if isinstance(request, TransferLeader):
+        # Every release must make the same row of a record, and older ones do not know this code.
+        asked, reason = int(Op.MEMBERS), f"transfer-leader: {reason}"
     return MemberChange(
         id=0,
-        asked=request.code,
+        asked=asked,
         node_id=request.node_id,
         status=int(status),
         why=why,
         principal=read.origin.principal,
         address=read.origin.address,
-        reason=request.reason,
+        reason=reason,
     )
 
 
@@ -151,6 +173,7 @@ class Members:
         is_only_peer: bool,
         raft: Raft,
         leadership: Leadership,
+        handover: Handover,
         effects: Effects,
     ) -> None:
         self._node_id = node_id
@@ -159,6 +182,7 @@ class Members:
         self._is_only_peer = is_only_peer
         self._raft = raft
         self._leadership = leadership
+        self._handover = handover
         self._effects = effects
         self._pending: Read | None = None
         """The request whose change is in the log, at `_pending_index`."""
@@ -172,6 +196,8 @@ class Members:
         for read in reads:
             if isinstance(read.request, MemberRequest):
                 answer = self._change(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
+            elif isinstance(read.request, TransferLeader):
+                answer = self._transfer(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
             else:
                 answer = self._listed(read.request.id)
             if answer is not None:
@@ -240,6 +266,31 @@ class Members:
         data = alone(_record(read, request, Status.OK, ""))
         raft.propose(EntryKind.BATCH, data, stamp_us=stamp_us, wall_us=wall_us)
         return None
+
+    def _transfer(
+        self, read: Read, request: TransferLeader, *, stamp_us: int, wall_us: int
+    ) -> Answer:
+        """Start a leadership transfer, or refuse it. The answer does not wait for its outcome."""
+        raft, handover = self._raft, self._handover
+        if raft.role is not Role.LEADER or raft.transferring or handover.in_progress:
+            return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
+        target = NodeId(request.node_id)
+        # A repeated request must not move leadership a second time.
+        if target == self._node_id or (not target and request.leader_id != self._node_id):
+            return Successor(id=request.id, node_id=self._node_id)
+        target = target or handover.successor()
+        refusal = objection(raft, handover.standings, target) if target else _NO_SUCCESSOR
+        request = replace(request, node_id=target or self._node_id)
+        if refusal is not None:
+            why = f"{refusal.cause}: {refusal.why}"
+            self._leadership.batcher.command(_record(read, request, Status.REFUSED, why))
+            return Refused(id=request.id, cause=refusal.cause, why=refusal.why)
+        # The target takes over only once it has the whole log, and so this record.
+        data = alone(_record(read, request, Status.OK, ""))
+        wall_us = max(wall_us, raft.last_wall_us)
+        raft.propose(EntryKind.BATCH, data, stamp_us=stamp_us, wall_us=wall_us)
+        handover.begin(target, "requested")
+        return Successor(id=request.id, node_id=target)
 
     def _note_refusal(self, read: Read, request: MemberRequest, refusal: Refusal) -> None:
         """Log a refusal, except the repeats of a client that polls for a learner to catch up."""

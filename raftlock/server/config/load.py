@@ -3,7 +3,7 @@
 import contextlib
 import difflib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from raftlock.server.config.addresses import parse_nodes, split_address
 from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
 from raftlock.server.config.user_paths import expand
-from raftlock.transport.hosts import canonical, is_host
+from raftlock.transport.hosts import Networks, canonical, is_host, is_loopback
 
 if TYPE_CHECKING:
     from raftlock.audit.stores.put_options import PutOptions
@@ -163,6 +163,11 @@ class ServerConfig:
         return parse_nodes(self.peers) if self.peers else {}
 
     @property
+    def proxies(self) -> Networks:
+        """Return the ranges in trusted_proxies."""
+        return Networks.parse(self.trusted_proxies)
+
+    @property
     def own_hosts(self) -> list[str]:
         """Return the hosts in this node's own addresses."""
         addresses = (self.client_address, self.peer_address, self.http_address, self.etcd_address)
@@ -194,7 +199,12 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
             )
     values = {name: known[name].parse(value) for name, value in values.items()}
     known["data_dir"].check(values["data_dir"])
-    return ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
+    config = ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
+    is_local = all(is_loopback(host) for host, _ in config.listeners.values())
+    if "drain_ms" not in values and is_local and not config.trusted_proxies:
+        # No load balancer is watching a development node, so nobody needs time to react.
+        return replace(config, drain_ms=0)
+    return config
 
 
 def anchored(in_file: Mapping[str, Any], file: Path, given: Mapping[str, Any]) -> dict[str, Any]:

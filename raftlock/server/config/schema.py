@@ -277,8 +277,8 @@ SETTINGS = (
         high=600_000,
         default=3_000,
         doc="How long a node keeps serving after SIGTERM while /readyz returns 503, in "
-        "milliseconds. It applies only if a load balancer may be watching: /readyz is being "
-        "polled, or trusted_proxies is set.",
+        "milliseconds. The default is 0 on a node that listens only on loopback and has no "
+        "trusted_proxies.",
     ),
     Setting(
         name="leader_preference",

@@ -29,6 +29,7 @@ from raftlock.server.net.certificates import Certificates
 from raftlock.server.net.listening import listen
 from raftlock.server.runtime.rlimit import gateway_connections_max, raise_file_limit
 from raftlock.telemetry import logs
+from raftlock.transport.hosts import Networks
 
 log = logging.getLogger("raftlock.etcd")
 
@@ -77,6 +78,8 @@ async def serve(order: Order, node: NodeInput) -> None:
         server.incoming,
         tls=certificates.for_clients,
         refused=server.refused_tls,
+        proxies=Networks.parse(order.trusted_proxies),
+        bad_header=server.refused_header,
     )
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)

@@ -34,6 +34,7 @@ def gateway_command(config: ServerConfig, *, cluster_id: str, node_fd: int) -> l
         access=config.access,
         own_hosts=config.own_hosts,
         http_host_patterns=config.http_host_patterns,
+        trusted_proxies=config.trusted_proxies,
         tls_cert=config.tls_cert,
         tls_key=config.tls_key,
         tls_ca=config.tls_ca,

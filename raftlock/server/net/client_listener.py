@@ -57,6 +57,10 @@ class ClientListener:
         """Report a failed TLS handshake."""
         self._node.complain(address, "tls", why)
 
+    def bad_header(self, address: str, why: str) -> None:
+        """Report an invalid PROXY protocol header."""
+        self._node.complain(address, "proxy_header", why)
+
     def connected(self, connection: Connection) -> None:
         """Admit or refuse a client, and start its hello timeout."""
         reason, why = self._node.refusal()

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import Protocol
 
 from raftlock.server.runtime.rlimit import file_limit, handshakes_max
-from raftlock.transport.tls_port import TlsPort
+from raftlock.transport.hosts import NOBODY, Networks
+from raftlock.transport.paced_port import PacedPort
 
 LISTEN_BACKLOG = 4_096
 
@@ -27,16 +28,26 @@ async def listen(
     *,
     tls: Callable[[], ssl.SSLContext | None],
     refused: Callable[[str, str], None],
+    proxies: Networks = NOBODY,
+    bad_header: Callable[[str, str], None] | None = None,
 ) -> Listener:
     """Listen, or raise an OSError that names the setting, the address and the reason.
 
-    `refused` is called with the remote address and the reason when a TLS handshake fails.
+    `refused` is called with the remote address and the reason when a TLS handshake fails, and
+    `bad_header` likewise when one of the trusted `proxies` sends an invalid PROXY protocol header.
     """
     try:
-        if tls() is not None:
-            tls_port = TlsPort(tls, incoming, refused, handshakes_max=handshakes_max(file_limit()))
-            await tls_port.listen(host, port, backlog=LISTEN_BACKLOG)
-            return tls_port
+        if tls() is not None or proxies:
+            paced_port = PacedPort(
+                tls,
+                incoming,
+                refused,
+                handshakes_max=handshakes_max(file_limit()),
+                proxies=proxies,
+                bad_header=bad_header,
+            )
+            await paced_port.listen(host, port, backlog=LISTEN_BACKLOG)
+            return paced_port
         loop = asyncio.get_running_loop()
         return await loop.create_server(incoming, host, port, backlog=LISTEN_BACKLOG)
     except OSError as error:

@@ -193,7 +193,8 @@ class ExpiryChecks:
             return True
         # A new leader arms its timers in slices, which may be tiny in this run.
         arming = replica.leadership.leases.wants_turn
-        return arming or replica.raft.transferring or not replica.log_writer.room
+        transfers = replica.raft.transferring or replica.handover.in_progress
+        return arming or transfers or not replica.log_writer.room
 
     def _backlog_us(self, since_us: int) -> int:
         """Return the time spent on back-to-back expiry entries, which small bounds can limit to one

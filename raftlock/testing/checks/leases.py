@@ -222,7 +222,8 @@ class LeaseChecks:
         table, leases, stamp_us = replica.table, replica.leadership.leases, replica.clock.stamp_us
         # An unproposed batch may contain expiries, so a full or slow disk or a leadership transfer
         # excuses lateness.
-        excused = bool(replica.leadership.batcher) or replica.raft.transferring or leases.wants_turn
+        transfers = replica.raft.transferring or replica.handover.in_progress
+        excused = bool(replica.leadership.batcher) or transfers or leases.wants_turn
         # Nothing is proposed during a log write, so the time of the current write does not count.
         latest_us = stamp_us - _writing_us(replica) - LATE_US
         # A new leader that needed time to apply its log may inherit leases that are already

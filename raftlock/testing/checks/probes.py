@@ -25,6 +25,7 @@ from raftlock.replica.admission.connections import Clients
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader import slow_disk
+from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leader.read_index import GroupRenewal, Renewal
@@ -307,6 +308,10 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if not log_writer.room:
             saw("a node is without room for the next segment")
 
+    def transfer_begins(_: Handover, __: int, why: str) -> None:
+        if why == "preference":
+            saw("a leader yields to a preferred node")
+
     def overloaded(_: int, reason: str = classify.QUEUE_FULL, *__: int) -> None:
         saw(
             "OVERLOADED for the disk"
@@ -332,6 +337,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
             lambda _: saw("an entry is proposed beside a write that is stuck"),
         ),
         (slow_disk, "hand_over", lambda *_: saw("a leader hands over because of its disk")),
+        (Handover, "begin", transfer_begins),
         (classify, "overloaded", overloaded),
         (RefusalCounts, "reported", lambda *_: saw("a follower reports what it refused")),
     ]

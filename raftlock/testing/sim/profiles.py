@@ -2,7 +2,9 @@
 
 import random
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+
+from raftlock_wire.limits import LEADER_PREFERENCES
 
 FAULTS_US = 25_000_000
 """Faults occur in the first 25 simulated seconds. After that, the cluster must recover."""
@@ -10,6 +12,8 @@ NAMES_MAX = 3
 """The most names that a simulated client asks for at once."""
 GATEWAYS_SHARE = 0.5
 """The fraction of seeds in which etcd's clients work beside the native ones."""
+PREFERENCES_SHARE = 0.25
+"""The fraction of seeds in which nodes have a `leader_preference`."""
 RATE_SPREAD = 0.005
 """Clocks differ by up to 1 % in rate (guarantee 10)."""
 
@@ -76,6 +80,8 @@ class Setup:
     """Whether etcd's clients use the key space."""
     before_keys: bool = False
     """Like `before_claims`, with the last build without the key space."""
+    leader_preferences: Mapping[int, str] = field(default_factory=dict)
+    """By node ID. Nodes that are not listed are neutral."""
 
 
 PROCESSES = {
@@ -182,7 +188,11 @@ def draw(name: str, rng: random.Random) -> Setup:
         )
     setup = replace(setup, claims_share=rng.choice([0.1, 0.4, 0.7]), watchers=rng.choice([1, 2]))
     gateways = rng.random() < GATEWAYS_SHARE
-    return replace(setup, gateways=gateways, before_keys=gateways and rng.random() < 0.5)
+    setup = replace(setup, gateways=gateways, before_keys=gateways and rng.random() < 0.5)
+    if rng.random() < PREFERENCES_SHARE:
+        drawn = {node: rng.choice(LEADER_PREFERENCES) for node in range(1, nodes + spares + 1)}
+        setup = replace(setup, leader_preferences=drawn)
+    return setup
 
 
 def _version_faults(nodes: int, rng: random.Random) -> list[Fault]:

@@ -22,6 +22,7 @@ SITUATIONS: tuple[str, ...] = (
     "a message from before a restart arrives",
     "leadership is handed over",
     "a hand-over is given up",
+    "a leader yields to a preferred node",
     "a node that crashed as leader leads again",
     "all nodes are down at once",
     "a follower installs a snapshot",

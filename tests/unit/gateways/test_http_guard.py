@@ -27,6 +27,9 @@ class FakeTransport:
         self.ended_s = loop.time()
         loop.call_soon(self.protocol.connection_lost, None)
 
+    def get_protocol(self) -> None:
+        """Return nothing: no proxy has stated an address."""
+
     def get_extra_info(self, name: str) -> Any:
         return ("127.0.0.1", 1) if name == "peername" else self
 

@@ -35,7 +35,7 @@ class BrokenNode:
     shipping = None
     gateway = None
     cluster_id = "c"
-    stopping = False
+    stopping = draining = False
     # The real node's side of the HTTP port, on this stand-in's attributes.
     samples, warn = Node.samples, Node.warn
     count_http_refusal, listen_http = Node.count_http_refusal, Node.listen_http
@@ -240,7 +240,7 @@ async def test_a_node_that_is_being_stopped_is_not_ready(
         raft=SimpleNamespace(leader_id=1),
         table=SimpleNamespace(refuses_ms=0),
     )
-    vars(server.node).update(replica=replica, stopping=stopping, gateway_is_down=False)
+    vars(server.node).update(replica=replica, draining=stopping, gateway_is_down=False)
 
     answered, _, said = await server.ask("GET", "/readyz")
 

@@ -51,6 +51,7 @@ def make_replica(
     audit_ships: bool = False,
     first_version: int = max(VERSIONS),
     snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
+    leader_preference: str = "neutral",
 ) -> Replica:
     """Return a node that has just been bootstrapped, and holds nothing."""
     of = members_of(count)
@@ -72,6 +73,7 @@ def make_replica(
         audit=audit_ships,
         audit_ships=audit_ships,
         first_version=first_version,
+        leader_preference=leader_preference,
         snapshot_log_size=snapshot_log_size,
     )
     return Replica(config=config, raft=raft, table=LockTable(versions), applied=None, membership=of)

@@ -353,6 +353,11 @@ def _members(r: Recorder) -> None:
     r.ask("add member that was removed", Op.ADD_MEMBER, *new, *addresses)
 
 
+def _transfer(r: Recorder) -> None:
+    r.ask("transfer leadership to the leader", Op.TRANSFER_LEADER, 1, 1, "kernel update")
+    r.ask("transfer leadership without a successor", Op.TRANSFER_LEADER, 0, 1, "kernel update")
+
+
 def _identities(r: Recorder) -> None:
     r.ask("identify a node", Op.IDENTIFY_NODE, "192.0.2.4:7411")
     r.ask("identify a node that is down", Op.IDENTIFY_NODE, "192.0.2.5:7411")
@@ -513,6 +518,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _told_why: lambda: Recorder(version=8),
     _watches: lambda: Recorder(3, version=8),
     _backup: lambda: Recorder(version=9),
+    _transfer: Recorder,
 }
 
 

@@ -43,6 +43,7 @@ USUAL: dict[Op, Message] = {
     Op.DESCRIBE: (26, 26, "order:1", "", 100, False),
     Op.WATCH: (27, 27, 1, True, "order:", None),
     Op.WATCH_ACK: (28, 28, 1, True),
+    Op.TRANSFER_LEADER: (29, 29, 2, 1, "kernel update"),
     Op.IDENTIFY_NODE: (30, 30, "192.0.2.4:7411"),
     Op.BACKUP: (31, 31, ""),
 }

@@ -45,6 +45,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.SETTINGS: (21, 1),
     Op.CHANGE_SETTING: (22, 1, "sessions_max", "7", "too many"),
     Op.SHORTEN_RECOVERY_WAIT: (23, 1, 0, "all clients are stopped"),
+    Op.TRANSFER_LEADER: (29, 1, 2, 1, "kernel update"),
     Op.ACQUIRE_CLAIMS: (24, 1, 5, 0, 1, (("gpus", 3, 8),), "me", 10_000, 0, None, ()),
     Op.CHANGE_METADATA: (25, 1, "order:1", 7, 1, None),
     Op.DESCRIBE: (26, 1, "order:1", "", 100, False),

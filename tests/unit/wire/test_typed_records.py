@@ -66,6 +66,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.NamedValues, Op.SETTINGS, "OK"),
     (answers.NamedValues, Op.IDENTIFY_NODE, "OK"),
     (answers.MemberList, Op.MEMBERS, "OK"),
+    (answers.Successor, Op.TRANSFER_LEADER, "OK"),
     (answers.RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, "OK"),
     (answers.BackupPage, Op.BACKUP, "OK"),
     (answers.ForcedOut, Op.RELEASE, "NOT_HELD"),

@@ -1,4 +1,4 @@
-"""`raftlock members`: lists, adds, promotes and removes cluster members."""
+"""`raftlock members`: lists, adds, promotes and removes cluster members, and moves leadership."""
 
 import asyncio
 import time
@@ -52,7 +52,7 @@ def _address(context: click.Context, param: click.Parameter, value: str | None) 
 @click.group(name="members", cls=Group)
 @group_options
 def members_group(**_flags: str | None) -> None:
-    """List, add, promote or remove cluster members.
+    """List or change cluster members, or transfer leadership.
 
     Members change one at a time. A new node joins as a learner, which replicates the log but does not count towards
     the quorum, and is then promoted to a voter.
@@ -256,6 +256,37 @@ def members_remove(
             return "is no longer a member"
 
     _done(as_json, node_id, "removed", run(main(), asking(timeout)))
+
+
+@members_group.command(name="transfer-leader")
+@click.argument("node_id", type=Integer(1, 65_535), metavar="[ID]", required=False)
+@reason_option
+@json_option
+@endpoints_option
+def members_transfer_leader(
+    node_id: int | None, reason: str, as_json: bool, endpoints: str, timeout: float
+) -> None:
+    """Move leadership to another voter, without failing a request.
+
+    Without ID, the leader chooses the best other voter. The command returns once the new leader serves. The choice
+    overrides leader_preference for ten minutes, or until the old leader restarts.
+
+    \b
+    Example:
+      raftlock members transfer-leader 2 --reason "kernel update on node 1"
+
+    \b
+    Exit codes:
+      0   the node is the leader
+      1   the transfer was refused or failed (the message says why)
+      69  the cluster is unreachable or has no leader
+    """
+
+    async def main() -> int:
+        async with connect(endpoints, timeout) as client:
+            return await client.transfer_leader(node_id, reason=reason)
+
+    _done(as_json, run(main(), asking(timeout)), "leader", "is the leader")
 
 
 async def _identify(client: AsyncClient, peer: str, timeout_s: float) -> NodeIdentity:

@@ -28,6 +28,7 @@ _NO_ROOM = {
     "disk": "the leader's disk is full",
     "audit": "the leader's disk is full of audit segments that have not been shipped to the object store",
 }
+_PREFERENCES = {"prefer": " (prefers to lead)", "avoid": " (avoids leading)"}
 _STALE_FILES = {
     "access": "its access file: the previous keys and rules are still in force",
     "tls": "its TLS files: the previous certificates are still in use",
@@ -99,7 +100,8 @@ def table(rows: list[dict[str, Any]]) -> str:
     for row in rows:
         names = ("id", "address", "role", "term", "commit_index", "applied_index")
         cells = ["-" if row[name] is None else str(row[name]) for name in names]
-        lines.append((*cells, _health(row, join_command)))
+        preference = _PREFERENCES.get(row.get("leader_preference") or "", "")
+        lines.append((*cells, _health(row, join_command) + preference))
     widths = [max(len(line[i]) for line in lines) for i in range(len(COLUMNS) - 1)]
     aligned = [
         "  ".join(
@@ -156,6 +158,8 @@ def _why_no_leader(rows: list[dict[str, Any]]) -> str:
 
 
 def _health(row: dict[str, Any], join_command: str) -> str:
+    if row.get("draining"):
+        return click.style("draining", fg="yellow")
     if row["healthy"] and row["full"]:
         refuses = ", refusing new locks" if row["role"] == "leader" else ""
         return click.style(f"out of space ({row['full']}){refuses}", fg="yellow")
@@ -197,6 +201,8 @@ def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
         "voters_up",
         "rolled_back",
         "reload_failed",
+        "leader_preference",
+        "draining",
         "audit_first_index",
         "audit_first_us",
     )

@@ -43,12 +43,16 @@ class Calls:
             exchange.task = task
 
     async def stop(self) -> None:
-        """Refuse new calls, cancel the others, and give them a moment to clean up and answer."""
+        """Refuse new calls, let short ones finish, and cancel the rest, which may clean up and answer."""
         self._stopping = True
+        await self._wait(limits.FINISH_TIMEOUT_S)
         for exchange in self._running:
             exchange.interrupt(*STOPPED)
+        await self._wait(limits.STOP_TIMEOUT_S)
+
+    async def _wait(self, timeout_s: float) -> None:
         if tasks := [exchange.task for exchange in self._running if exchange.task is not None]:
-            await asyncio.wait(tasks, timeout=limits.STOP_TIMEOUT_S)
+            await asyncio.wait(tasks, timeout=timeout_s)
 
     async def _run[E: Exchange](self, api: Api[E], exchange: E, crowded: bool) -> None:
         self._running.add(exchange)

@@ -46,4 +46,6 @@ WRITE_SIZE_MAX = 64 << 10
 RESETS_BURST = 4 * CALLS_PER_CONNECTION_MAX
 RESETS_PER_S = 16_384
 """Go's client resets a stream after every wait for a lock, so libnghttp2's default of 33 drops busy clients."""
+FINISH_TIMEOUT_S = 0.25
+"""How long a stopping gateway lets calls finish. A write that it cancels has an unknown outcome."""
 STOP_TIMEOUT_S = 2.0

@@ -66,6 +66,10 @@ class Server:
         """Report a failed handshake."""
         self._refused(address, "tls", why)
 
+    def refused_header(self, address: str, why: str) -> None:
+        """Report an invalid PROXY protocol header."""
+        self._refused(address, "proxy_header", why)
+
     async def stop(self) -> None:
         """End the calls with Unavailable and close the connections, without waiting for any client."""
         await self.port.calls.stop()

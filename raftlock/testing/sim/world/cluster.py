@@ -64,6 +64,7 @@ class SimCluster:
                 data_dir=Path("/simulated"),
                 client_address=f"node{node_id}:7401",
                 peer_address=f"node{node_id}:7411",
+                leader_preference=setup.leader_preferences.get(node_id, "neutral"),
             )
             self.nodes[node_id] = SimNode(
                 world, config, around=self, rate=setup.node_rates[node_id - 1], sizes=sizes

@@ -38,6 +38,7 @@ export const Op = Object.freeze({
   DESCRIBE: 26,
   WATCH: 27,
   WATCH_ACK: 28,
+  TRANSFER_LEADER: 29,
   IDENTIFY_NODE: 30,
   BACKUP: 31,
 });
@@ -212,6 +213,7 @@ const ANSWERS = {
     [REFUSED]: ["cause", "why"],
   },
   [Op.SETTINGS]: { [OK]: ["values"] },
+  [Op.TRANSFER_LEADER]: { [OK]: ["node_id"], [REFUSED]: ["cause", "why"] },
   [Op.SHORTEN_RECOVERY_WAIT]: { [OK]: ["refuses_ms"], [REFUSED]: ["cause", "why"] },
   [Op.CHANGE_SETTING]: { [OK]: [], [REFUSED]: ["cause", "why"] },
   [Op.ACQUIRE_CLAIMS]: { ...ACQUIRED, [HELD]: [...ACQUIRED[HELD], "resource"] },

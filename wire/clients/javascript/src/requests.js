@@ -274,6 +274,11 @@ const TABLES = {
     ["value", text(1, Limits.SETTING_SIZE_MAX)],
     ["reason", reason],
   ],
+  [Op.TRANSFER_LEADER]: [
+    ["node_id", int(0, 65_535)],
+    ["leader_id", int(0, 65_535)],
+    ["reason", reason],
+  ],
   [Op.SHORTEN_RECOVERY_WAIT]: [
     ["remaining_ms", int(0, Limits.TTL_MS_MAX)],
     ["reason", reason],

@@ -1,4 +1,4 @@
-"""A TLS listener that accepts one connection per loop iteration, so a burst causes no stall."""
+"""A listener for TLS or proxied connections. It accepts one per loop iteration, so a burst causes no stall."""
 
 import asyncio
 import contextlib
@@ -6,8 +6,11 @@ import errno
 import socket
 import ssl
 from collections.abc import Callable, Coroutine
+from functools import partial
 
 from raftlock.transport.connections import LINGER_S
+from raftlock.transport.hosts import NOBODY, Networks
+from raftlock.transport.proxies import BadHeader, Header, Proxied, read_header
 from raftlock.transport.tls import why_of
 from raftlock_wire import limits
 
@@ -15,7 +18,7 @@ ACCEPT_RETRY_S = 0.1
 """The delay after a failed accept, such as when file descriptors run out."""
 
 
-class TlsPort:
+class PacedPort:
     """Listens, and passes on each connection whose handshake succeeds.
 
     A handshake takes a millisecond or more of CPU time. `asyncio.Server` would serve all pending
@@ -30,11 +33,16 @@ class TlsPort:
         refused: Callable[[str, str], None],
         *,
         handshakes_max: int,
+        proxies: Networks = NOBODY,
+        bad_header: Callable[[str, str], None] | None = None,
     ) -> None:
         """`refused` is called with the address and the reason of each failed handshake.
 
-        At most `handshakes_max` run at once. Other connections wait in the listen backlog.
+        At most `handshakes_max` run at once. Other connections wait in the listen backlog. Those from
+        `proxies` may begin with a PROXY protocol header, and `bad_header` is told of invalid ones.
         """
+        self._proxies = proxies
+        self._bad_header = bad_header or refused
         self._context = context
         self._incoming = incoming
         self._refused = refused
@@ -95,16 +103,51 @@ class TlsPort:
         try:
             host, port, *_ = caller.getpeername()
             address = f"{host}:{port}"
-            await asyncio.get_running_loop().connect_accepted_socket(
-                self._incoming,
-                caller,
-                ssl=self._context(),
-                ssl_handshake_timeout=limits.HELLO_TIMEOUT_MS / 1_000,
-                ssl_shutdown_timeout=LINGER_S,
-            )
+            header = await self._header(caller, address) if host in self._proxies else Header(0)
+            if header is None:
+                caller.close()
+                return
+            address = header.address or address
+            await self._connect(caller, partial(self._protocol, header.address))
         except OSError as error:
             self._refused(address, why_of(error))
             with contextlib.suppress(OSError):
                 caller.close()
         finally:
             self._handshake_slots.release()
+
+    async def _header(self, caller: socket.socket, address: str) -> Header | None:
+        """Return None if the connection is to be closed."""
+        try:
+            async with asyncio.timeout(limits.HELLO_TIMEOUT_MS / 1_000):
+                return await read_header(caller)
+        except BadHeader as error:
+            self._bad_header(address, f"invalid PROXY protocol header: {error}")
+        except TimeoutError:
+            why = f"no PROXY protocol header or request within {limits.HELLO_TIMEOUT_MS} ms"
+            self._bad_header(address, why)
+        except ConnectionError:
+            # This is how a TCP health check ends.
+            pass
+        return None
+
+    async def _connect(
+        self, caller: socket.socket, protocol: Callable[[], asyncio.BaseProtocol]
+    ) -> None:
+        loop, context = asyncio.get_running_loop(), self._context()
+        if context is None:
+            await loop.connect_accepted_socket(protocol, caller)
+        else:
+            await loop.connect_accepted_socket(
+                protocol,
+                caller,
+                ssl=context,
+                ssl_handshake_timeout=limits.HELLO_TIMEOUT_MS / 1_000,
+                ssl_shutdown_timeout=LINGER_S,
+            )
+
+    def _protocol(self, stated_address: str) -> asyncio.BaseProtocol:
+        protocol = self._incoming()
+        if isinstance(protocol, Proxied):
+            protocol.stated_address = stated_address
+        return protocol

@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from raftlock.transport import tls_port
+from raftlock.transport import paced_port
 from raftlock.transport.connections import Connection
+from raftlock.transport.paced_port import PacedPort
 from raftlock.transport.tls import called, shown_name, why_of
-from raftlock.transport.tls_port import TlsPort
 from raftlock_wire import limits
 from tests.pem import Signer
 from tests.unit.transport.test_connections import Recorder
@@ -61,7 +61,7 @@ async def opened(folder: Path, *, handshakes_max: int = 100) -> AsyncIterator[Op
     """Listen on a free port, for callers with a certificate."""
     made = Opened(folder)
     context = called(*made.signer.sign("node", HOST), callers=[made.signer.ca])
-    port = TlsPort(
+    port = PacedPort(
         lambda: context,
         made.incoming,
         lambda _, why: made.refused.put_nowait(why),
@@ -109,7 +109,7 @@ async def test_a_family_that_the_system_does_not_speak_is_passed_over(
 
     monkeypatch.setattr(socket, "create_server", without_ipv6)
     monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", both)
-    port = TlsPort(lambda: None, asyncio.Protocol, lambda *_: None, handshakes_max=1)
+    port = PacedPort(lambda: None, asyncio.Protocol, lambda *_: None, handshakes_max=1)
 
     await port.listen("both", 0, backlog=1)
     await asyncio.sleep(0)
@@ -186,7 +186,7 @@ async def test_who_is_hung_up_on_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its last words arrive, and its descriptor is free although it never says goodbye: others may need it."""
-    monkeypatch.setattr(tls_port, "LINGER_S", 3_600)
+    monkeypatch.setattr(paced_port, "LINGER_S", 3_600)
     async with opened(tmp_path) as port:
         caller = await asyncio.to_thread(port.call_blocking)
         connection = await port.recorder.made

@@ -1,0 +1,48 @@
+"""Asks for a leadership transfer, and waits for its outcome."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from raftlock.client.errors import BadRequest, ChangeRefused
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+
+type Ask = Callable[[Callable[[int], tuple[Any, ...]]], Awaitable[tuple[Any, ...]]]
+
+POLL_S = 0.05
+TRANSFER_TIMEOUT_S = 5.0
+"""With the default election timeouts, a leader abandons a transfer within a second."""
+TOO_OLD = (
+    "the leader, or the node that was asked, runs a release that cannot transfer leadership on "
+    "request: upgrade it, or stop the leader with SIGTERM, which also transfers leadership"
+)
+
+
+async def transfer_leader(ask: Ask, node_id: int, reason: str) -> int:
+    """Return the new leader, or raise ChangeRefused. With a `node_id` of 0 the leader chooses."""
+    before = await _leader(ask)
+    try:
+        answer = await ask(lambda i: (int(Op.TRANSFER_LEADER), i, node_id, before, reason))
+    except BadRequest as error:
+        if error.details[:1] == ("code",):
+            raise ChangeRefused(Status.REFUSED, ("version", TOO_OLD)) from None
+        raise
+    successor = int(answer[3])
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + TRANSFER_TIMEOUT_S
+    while (leader := await _leader(ask)) != successor:
+        if loop.time() >= until_s:
+            why = f"node {successor} did not take over, and node {leader} is the leader: see their logs"
+            raise ChangeRefused(Status.REFUSED, ("failed", why))
+        await asyncio.sleep(POLL_S)
+    return leader
+
+
+async def _leader(ask: Ask) -> int:
+    while True:
+        # Only a leader that serves answers this, and the connected node then knows which one did.
+        await ask(lambda i: (int(Op.MEMBERS), i))
+        status = await ask(lambda i: (int(Op.NODE_STATUS), i))
+        if leader := int(status[3]["leader"]):
+            return leader

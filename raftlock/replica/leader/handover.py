@@ -1,0 +1,173 @@
+"""Planned leadership transfers, which leave no request with an unknown outcome.
+
+A change of leader answers UNKNOWN to whatever is in flight, and an etcd write cannot be retried
+after that. So the leader first announces a *pause*: every node holds its clients' new requests, and
+confirms once its earlier ones are answered. Only then does Raft's transfer begin. The held requests
+go to the next leader, or to this one if the transfer fails.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from raftlock.raft import Raft, Role
+from raftlock.replica.admission.connections import Clients
+from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.effects import Effects
+from raftlock.replica.leader import successors
+from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.standings import Standings
+from raftlock.replica.leases.clock import LeaseClock
+from raftlock.replica.peer_messages import Standing
+from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.limits import LEADER_PREFERENCES
+
+REVIEW_EVERY_US = 100_000
+"""How often a node checks whether it could lead, and a leader whether another should."""
+CHOICE_LASTS_US = 600_000_000
+"""How long an administrator's choice of leader overrides the preferences."""
+
+
+@dataclass(slots=True)
+class _Attempt:
+    target: NodeId
+    term: int
+    pause: int
+    """Identifies the pause, so that a late confirmation of an earlier one does not count."""
+    began_us: int
+    """On the lease clock."""
+    pause_until_us: int = 0
+    transferring: bool = False
+
+
+class Handover:
+    """A node's part in planned transfers, as leader or as follower."""
+
+    def __init__(
+        self,
+        *,
+        config: ReplicaConfig,
+        raft: Raft,
+        leadership: Leadership,
+        clients: Clients,
+        effects: Effects,
+        could_lead: Callable[[], bool],
+        clock: LeaseClock,
+    ) -> None:
+        self._raft = raft
+        self._leadership = leadership
+        self._clients = clients
+        self._effects = effects
+        self._could_lead = could_lead
+        self._clock = clock
+        self._pause_max_us = config.election_min_us
+        self._rank = LEADER_PREFERENCES.index(config.leader_preference)
+        self.standings = Standings(effects)
+        self._preference = successors.Preference(raft, self.standings)
+        self._attempt: _Attempt | None = None
+        self._attempt_count = 0
+        self._review_us = 0
+        self._available = True
+        self._chosen_term = self._chosen_until_us = 0
+        self._now_us = 0
+        self.wake_us: int | None = None
+        self.draining = False
+        """Whether the node is about to stop, and so should not become the leader."""
+        self.closing = False
+        """Whether the node holds all new requests, so that those in flight can finish."""
+
+    @property
+    def in_progress(self) -> bool:
+        """Return whether this leader is pausing or transferring."""
+        return self._attempt is not None
+
+    @property
+    def began_us(self) -> int:
+        """Return when the transfer in progress began, on the lease clock, or 0."""
+        return 0 if self._attempt is None else self._attempt.began_us
+
+    @property
+    def pauses(self) -> bool:
+        """Return whether this node must hold its clients' new requests."""
+        if self.standings.heard and self.standings.of(self._raft.leader_id).pause:
+            return True
+        return self.closing or (self._attempt is not None and self._attempt.pause != 0)
+
+    @property
+    def is_quiet(self) -> bool:
+        """Return whether every request that this node has accepted or forwarded is answered."""
+        return not (self._leadership.requests or self._clients.awaits_leader)
+
+    def successor(self) -> NodeId:
+        """Return the best voter that can take over now, or NO_NODE."""
+        return successors.best(self._raft, self.standings, self._raft.peer_views())
+
+    def begin(self, target: NodeId, why: str) -> None:
+        """Start a transfer to another voter. The next tick announces the pause."""
+        self._attempt_count += 1
+        self._attempt = _Attempt(target, self._raft.term, self._attempt_count, self._clock.stamp_us)
+        if why == "requested":
+            self._chosen_term = self._raft.term + 1
+            self._chosen_until_us = self._now_us + CHOICE_LASTS_US
+        self._effects.notice("transferring", to=target, why=why)
+
+    def leave(self) -> bool:
+        """Start a transfer because this node stops. Return False if it has nothing to transfer."""
+        if self._raft.role is Role.LEADER and self._attempt is None:
+            # Even a voter that lags is better than an election.
+            target = self.successor() or self._raft.transfer_target()
+            if target != NO_NODE:
+                self.begin(target, "stopping")
+        return self.in_progress
+
+    def tick(self, now_us: int) -> None:
+        """Advance a transfer, review the preferences, and announce this node's standing."""
+        self._now_us, self.wake_us = now_us, None
+        if now_us >= self._review_us:
+            self._review(now_us)
+        if self._attempt is not None:
+            self._advance(self._attempt, now_us)
+        own = Standing(
+            preference=self._rank,
+            available=self._available and not self.draining,
+            pause=self._attempt.pause if self._attempt else 0,
+            quiet_in=self.standings.of(self._raft.leader_id).pause if self.is_quiet else 0,
+            chosen_term=self._chosen_term,
+        )
+        self.standings.announce(own, self._raft.state.peers(), now_us)
+
+    def _review(self, now_us: int) -> None:
+        self._review_us = now_us + REVIEW_EVERY_US
+        self._available = self._could_lead()
+        if now_us >= self._chosen_until_us:
+            self._chosen_term = 0
+        if self._leadership.serving and self._raft.role is Role.LEADER:
+            is_busy = self.in_progress or self._raft.transferring
+            if not is_busy and (target := self._preference.successor(now_us)):
+                self.begin(target, "preference")
+
+    def _advance(self, attempt: _Attempt, now_us: int) -> None:
+        raft = self._raft
+        attempt.pause_until_us = attempt.pause_until_us or now_us + self._pause_max_us
+        is_over = now_us >= attempt.pause_until_us
+        timed_out = attempt.transferring and not raft.transferring
+        if raft.role is not Role.LEADER or raft.term != attempt.term:
+            self._attempt = None
+            self.wake_us = now_us
+        elif timed_out or attempt.target not in raft.state.voters:
+            self._effects.notice("transfer_failed", to=attempt.target)
+            self._attempt, self._chosen_term = None, 0
+            self.wake_us = now_us
+        elif attempt.transferring:
+            if is_over:
+                # The target is slow to take over, and renewals must not wait for it.
+                attempt.pause = 0
+        elif is_over or self._all_are_quiet(attempt.pause):
+            raft.transfer(attempt.target, now_us)
+            attempt.transferring = True
+            attempt.pause_until_us = now_us + self._pause_max_us // 2
+            self.wake_us = now_us
+
+    def _all_are_quiet(self, pause: int) -> bool:
+        # An older release confirms no pause, which then lasts its full length.
+        peers = [view.node_id for view in self._raft.peer_views() if view.keeps_up]
+        return self.is_quiet and all(self.standings.of(peer).quiet_in == pause for peer in peers)
