@@ -63,6 +63,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload its {{ $labels.files }} files."
           description: "The previous files stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why."
+      - alert: RaftlockJwksFetchFailed
+        expr: raftlock_jwks_failed{job="raftlock"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load the keys of the token issuer {{ $labels.issuer }}."
+          description: "Its last good keys stay in use, so tokens with a new key are refused, and after a restart all are. jwks_failed in its log says why."
       - alert: RaftlockCertificateEnds
         expr: raftlock_tls_expiry_timestamp_seconds{job="raftlock"} - time() < 14 * 86400
         labels: {severity: warning}
@@ -151,7 +158,7 @@ groups:
       - alert: RaftlockConnectionsRefused
         expr: >-
           sum by (instance, reason)
-          (rate(raftlock_client_connections_refused_total{job="raftlock", reason=~"limit|unread|version|cluster_id|access_key"}[5m]))
+          (rate(raftlock_client_connections_refused_total{job="raftlock", reason=~"limit|unread|version|cluster_id|access_key|token_backlog|jwks_unavailable"}[5m]))
           > 0.1
         for: 5m
         labels: {severity: warning}

@@ -80,6 +80,7 @@ nav:
       - Operations: operations.md
       - Backups and recovery: backups.md
       - Security: security.md
+      - Identity with JWTs: identity.md
       - Monitoring: monitoring.md
       - Audit log: audit.md
       - Performance: performance.md

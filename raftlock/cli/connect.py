@@ -25,6 +25,7 @@ from raftlock.client import (
     Unavailable,
     environment,
 )
+from raftlock.client.access_keys import KeyFile
 
 
 def parse_endpoints(text: str, where: str = "") -> list[str]:
@@ -71,8 +72,8 @@ def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = Non
         die_of(stopped.number)
 
 
-def access_key() -> str | None:
-    """Return the key in the file that the flag names, or else in the variable. Raise UsageError."""
+def access_key() -> str | KeyFile | None:
+    """Return the key file that the flag names, or else the key in the variable. Raise UsageError."""
     try:
         return environment.access_key(given())
     except ValueError as error:

@@ -29,7 +29,9 @@ _TLS_FILES = {
     "tls_cert": "Client certificate, for mTLS",
     "tls_key": "Private key of the client certificate",
 }
-_KEY_FILE = {"access_key_file": "Read the API key from this file instead of RAFTLOCK_ACCESS_KEY"}
+_KEY_FILE = {
+    "access_key_file": "Read the API key or JWT from this file instead of RAFTLOCK_ACCESS_KEY, and again before a JWT expires"
+}
 _FOR_COMMANDS = {
     "endpoints": ("HOST:PORT,…", "Client addresses of the nodes, separated by commas"),
     "timeout": ("DURATION", "How long to keep retrying while the cluster is unavailable"),

@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
 
 from raftlock.client import arguments
+from raftlock.client.access_keys import AccessKey, KeyPath, from_arguments
 from raftlock.client.arguments import Seconds, Tls
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
@@ -83,7 +84,8 @@ class AsyncClient(Acquiring):
         owner: str | None = None,
         request_timeout: Seconds = REQUEST_TIMEOUT_S,
         tls: Tls = None,
-        access_key: str | None = None,
+        access_key: AccessKey = None,
+        access_key_file: KeyPath = None,
     ) -> None:
         """Create a client without connecting.
 
@@ -96,7 +98,10 @@ class AsyncClient(Acquiring):
             request_timeout: Seconds for which a request is retried on any node, from 0.1 to 600. An
                 acquire gets its `wait` in addition.
             tls: An `ssl.SSLContext`, or a function that returns one, to connect with TLS.
-            access_key: The API key, if the nodes have an access file.
+            access_key: The API key or JWT, if the nodes have an access file, or a function that
+                returns one. The function may be async, and is called again before a JWT expires.
+            access_key_file: A file that holds the API key or JWT, in place of `access_key`. It is
+                read again before a JWT expires.
 
         Raises:
             ValueError: An argument is invalid.
@@ -110,7 +115,7 @@ class AsyncClient(Acquiring):
         )
         self._owner = arguments.owner(default_owner() if owner is None else owner)
         tls = arguments.tls(tls)
-        access_key = arguments.access_key(access_key)
+        access_key = from_arguments(access_key, access_key_file)
         rng = random.SystemRandom()
         self._core = ClientSession(
             rng=rng,

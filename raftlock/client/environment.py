@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypedDict
 
 from raftlock.client import arguments
+from raftlock.client.access_keys import AccessKey, KeyFile, KeyPath, checked
 from raftlock.client.arguments import Seconds, Tls
 from raftlock.transport.environment import (
     DEFAULT_ENDPOINTS,
@@ -14,11 +15,9 @@ from raftlock.transport.environment import (
     variable_of,
 )
 from raftlock.transport.tls import BadPem
-from raftlock_wire.limits import AUTH_SIZE_MAX
 
 ENDPOINTS_VARIABLE = variable_of("endpoints")
 ACCESS_KEY_VARIABLE = variable_of("access_key")
-_READ_SIZE_MAX = 2 * AUTH_SIZE_MAX
 
 
 class ClientOptions(TypedDict, total=False):
@@ -29,7 +28,8 @@ class ClientOptions(TypedDict, total=False):
     owner: str | None
     request_timeout: Seconds
     tls: Tls
-    access_key: str | None
+    access_key: AccessKey
+    access_key_file: KeyPath
 
 
 def completed(options: ClientOptions) -> dict[str, Any]:
@@ -39,6 +39,8 @@ def completed(options: ClientOptions) -> dict[str, Any]:
     """
     readers: dict[str, Callable[[], object]]
     readers = {"endpoints": _endpoints, "tls": _tls, "access_key": lambda: access_key({})}
+    if options.get("access_key_file") is not None:
+        del readers["access_key"]
     return {name: read() for name, read in readers.items() if name not in options} | dict(options)
 
 
@@ -66,24 +68,9 @@ def _tls() -> Tls:
     return make
 
 
-def access_key(flags: Mapping[str, str]) -> str | None:
-    """Return the key in the file that a flag or variable names, else in its own. Raise ValueError."""
-    path = file_of("access_key_file", flags)
-    if not path:
-        text = os.environ.get(ACCESS_KEY_VARIABLE, "")
-        return _checked_key(text, ACCESS_KEY_VARIABLE) if text.strip() else None
-    where = f"{source_of('access_key_file', flags)}: {path}"
-    try:
-        with open(path, encoding="utf-8") as file:  # noqa: PTH123 - pathlib is slow to import
-            return _checked_key(file.read(_READ_SIZE_MAX), where)
-    except OSError as error:
-        raise ValueError(f"{where}: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise ValueError(f"{where}: not a valid API key: save the file as UTF-8") from error
-
-
-def _checked_key(text: str, where: str) -> str | None:
-    try:
-        return arguments.access_key(text)
-    except ValueError as error:
-        raise ValueError(f"{where}: not a valid API key") from error
+def access_key(flags: Mapping[str, str]) -> str | KeyFile | None:
+    """Return the key file that a flag or variable names, else the key in its own. Raise ValueError."""
+    if path := file_of("access_key_file", flags):
+        return KeyFile(path, source_of("access_key_file", flags))
+    text = os.environ.get(ACCESS_KEY_VARIABLE, "")
+    return checked(text, ACCESS_KEY_VARIABLE) if text.strip() else None

@@ -115,7 +115,7 @@ class Forbidden(Refused):
 
 
 class Unauthenticated(Forbidden):
-    """The API key is missing or unknown. It is raised as soon as every endpoint has been tried."""
+    """The API key or JWT is missing or was refused. It is raised as soon as every endpoint has been tried."""
 
 
 class QuotaExceeded(Refused):

@@ -21,7 +21,7 @@ class ClientPort(Protocol):
     """The connection ID, which the node assigns."""
     address: str
     principal: str
-    """The name in the client's certificate, or "" if none was required."""
+    """The name in the client's certificate, or "" if none was required. The node replaces it with that of a valid JWT."""
     wanted: bool
     """The last value passed to `want_input`."""
 

@@ -298,6 +298,11 @@ class Replica:
             self.admission.close(origin, "refused", UNKNOWN_KEY, "access_key")
         return len(revoked) > CLOSED_AT_ONCE
 
+    def close_client(self, conn_id: int, code: str, text: str, reason: str) -> None:
+        """Say goodbye to a client, and drop its queued frames. `reason` is counted and logged."""
+        if (origin := self.clients.local.get(conn_id)) is not None:
+            self.admission.close(origin, code, text, reason)
+
     def client_closed(self, conn_id: int) -> None:
         """Handle the closing of a client connection."""
         self.admission.closed(conn_id)

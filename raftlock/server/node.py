@@ -28,6 +28,7 @@ from raftlock.server.config.reload import Reloader
 from raftlock.server.data_dir import DataDir
 from raftlock.server.election_log import WINDOW_S, Elections
 from raftlock.server.etcd.supervisor import GatewaySupervisor
+from raftlock.server.identity.gate import TokenGate
 from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.asking import Identifier
@@ -58,7 +59,8 @@ class Node:
     def __init__(self, config: ServerConfig, store: DataDir) -> None:
         self._config = config
         self._store = store
-        self.reloader = Reloader(config, wake=self.wake)
+        self.tokens = TokenGate(self)
+        self.reloader = Reloader(config, wake=self.wake, access_changed=self.tokens.allow)
         self.certificates = self.reloader.certificates
         self._loop = asyncio.get_running_loop()
         self._rng = random.Random()
@@ -145,6 +147,7 @@ class Node:
             client_server.close()
             peer_server.close()
             self.reloader.stop()
+            self.tokens.stop()
             self.meter.stop()
             if self.gateway is not None:
                 self.gateway.close()
@@ -394,6 +397,7 @@ class Node:
         self._next_conn_id += 1
         self._connections[port.tag] = port
         self._count(port, 1)
+        self.tokens.opened(port.tag)
         self._replica.client_opened(
             port.tag,
             port.address,
@@ -429,7 +433,7 @@ class Node:
 
     def client_frame(self, connection: ClientPort, payload: bytes) -> None:
         """Pass a client's frame to the replica."""
-        if self._replica is not None and connection.tag:
+        if self._replica is not None and connection.tag and self.tokens.passes(connection, payload):
             self.meter.from_clients.add(len(payload))
             # Backpressure: stop reading from a client that has too many unanswered requests.
             wanted = self._replica.client_frame(connection.tag, payload)
@@ -447,6 +451,7 @@ class Node:
         """Forget a client's connection."""
         if self._connections.pop(connection.tag, None) is not None and self._replica is not None:
             self._count(connection, -1)
+            self.tokens.closed(connection.tag)
             self._replica.client_closed(connection.tag)
             self.wake()
 

@@ -61,6 +61,8 @@ EVENTS = {
     "version_unknown": "This build does not support the cluster's state machine version, and exits. Start a newer build.",
     "access_read_again": "The access file was reloaded.",
     "access_unreadable": "The changed access file could not be loaded. The previous one stays in force.",
+    "jwks_loaded": "A token issuer's keys were loaded for the first time, have changed, or can be loaded again.",
+    "jwks_failed": "A token issuer's keys could not be loaded. The last good ones stay in use.",
     "bad_peer_frame": "A peer sent a malformed message or an impossible term, and was disconnected. Rate-limited.",
     "client_refused": "A client connection was refused or dropped. Rate-limited.",
     "peer_refused": "An incoming peer connection was refused. Rate-limited.",

@@ -5,6 +5,8 @@ would see it, and it could not renew locks while another greenlet holds the CPU.
 up at import time, because a preloading server patches later.
 """
 
+import asyncio
+import contextlib
 import sys
 import threading
 from collections.abc import Callable
@@ -33,3 +35,31 @@ def start_thread(target: Callable[[], None], name: str) -> threading.Thread | No
     thread = threading.Thread(target=target, name=name, daemon=True)
     thread.start()
     return thread
+
+
+def in_thread[T](work: Callable[[], T], name: str) -> asyncio.Future[T]:
+    """Run `work` in a daemon thread of its own, which delays neither other work nor the exit."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[T] = loop.create_future()
+
+    def settle(setter: Callable[[Any], None], outcome: object) -> None:
+        if not future.done():
+            setter(outcome)
+
+    def run() -> None:
+        # The loop may have closed in the meantime.
+        with contextlib.suppress(RuntimeError):
+            try:
+                result = work()
+            except Exception as error:  # noqa: BLE001 - the future carries it
+                # The traceback would form a reference cycle with this frame.
+                error.__traceback__ = error.__context__ = None
+                loop.call_soon_threadsafe(settle, future.set_exception, error)
+            else:
+                loop.call_soon_threadsafe(settle, future.set_result, result)
+
+    try:
+        start_thread(run, name)
+    except RuntimeError as error:
+        future.set_exception(error)
+    return future

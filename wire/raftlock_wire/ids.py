@@ -1,4 +1,4 @@
-"""Identifiers: the integer types that must not be mixed up, and the names of principals."""
+"""Identifiers: the integer types that must not be mixed up, and how tokens are recognized."""
 
 from typing import NewType
 
@@ -23,3 +23,8 @@ NO_INDEX = Index(0)
 
 JWT_PRINCIPAL_PREFIX = "jwt:"
 """The name of every token's principal begins with this, and no other name does."""
+
+
+def is_jwt(credential: str | None) -> bool:
+    """Return whether a credential has the three parts of a JWT."""
+    return credential is not None and credential.count(".") == 2

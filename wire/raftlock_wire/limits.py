@@ -35,7 +35,8 @@ REASON_SIZE_MAX = 1_024
 SETTING_SIZE_MAX = 64
 """The name of a cluster setting, and its value as text."""
 PRINCIPAL_SIZE_MAX = 256
-AUTH_SIZE_MAX = 4_096
+AUTH_SIZE_MAX = 8_192
+"""An API key or a JWT. Proxies commonly allow no more in an HTTP header."""
 NONCE_SIZE = 16
 TTL_MS_MIN = 100
 TTL_MS_MAX = 24 * 3_600_000
@@ -255,6 +256,8 @@ BACKUP_PAGE_SIZE_MAX = 256 << 10
 # HTTP
 HTTP_BODY_SIZE_MAX = 256 << 10
 """Room for 64 names of the largest size with every byte written as a JSON escape."""
+HTTP_HEADER_SIZE_MAX = AUTH_SIZE_MAX + 256
+"""One header: room for the largest bearer token."""
 HTTP_WATCHES_MAX = 1_024
 """Open event streams on one node. Each also counts as a request in progress."""
 HTTP_CONNECTIONS_MAX = 4_096

@@ -12,6 +12,9 @@ their ranges, and `requests` and `answers` their types.
 
 from enum import IntEnum
 
+TOKEN_EXPIRES_IN = "token_expires_in_ms"
+"""A key among the bounds in the answer to a hello with a JWT."""
+
 
 class Op(IntEnum):
     """The code of a request, or of a log command."""

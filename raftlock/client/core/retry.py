@@ -94,7 +94,7 @@ def rejection(ask: Call, error: RaftlockError) -> RaftlockError:
     """Return the error for a rejected API key. An earlier attempt may have taken effect."""
     if ask.attempts > ask.refused_attempts:
         return OutcomeUnknown(
-            f"the outcome is unknown, because the API key was rejected during the request: {error}"
+            f"the outcome is unknown, because the API key or JWT was rejected during the request: {error}"
         )
     return error
 

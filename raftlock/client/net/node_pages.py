@@ -5,6 +5,7 @@ the leader.
 """
 
 import contextlib
+import math
 import random
 import socket
 import ssl
@@ -12,11 +13,13 @@ import time
 from functools import partial
 from typing import Any
 
+from raftlock.client.access_keys import KeyFile, key_now
 from raftlock.client.arguments import host_and_port
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.retry import BACKOFF_MAX_US, BACKOFF_MIN_US
 from raftlock.client.errors import Unauthenticated, Unavailable, refusal
 from raftlock.client.net.connection import ANSWER_SIZE_MAX, CONNECT_TIMEOUT_S, check_hello, framed
+from raftlock.client.net.credential import lifetime_s
 from raftlock.client.records import AuditPage, AuditQuestion, audit_page, audit_request
 from raftlock.transport.blocking import addresses_of, connect
 from raftlock_wire import limits
@@ -37,7 +40,7 @@ class NodePages:
         timeout_s: float,
         cluster_id: str | None = None,
         tls: ssl.SSLContext | None = None,
-        access_key: str | None = None,
+        access_key: str | KeyFile | None = None,
     ) -> None:
         """Raise ValueError for an invalid address. `timeout_s` applies to each page.
 
@@ -50,6 +53,8 @@ class NodePages:
         self._access_key = access_key
         self._timeout_s = timeout_s
         self._socket: socket.socket | None = None
+        self._reconnect_at = math.inf
+        """When the connection has used up half of what its token had left."""
         self._next_id = 2
         self._sent: tuple[Any, ...] = (0, 0)
         """The last request on this connection, until its answer is awaited."""
@@ -76,6 +81,8 @@ class NodePages:
         build = request_from(from_index=from_index, from_position=from_position)
         until = time.monotonic() + self._timeout_s
         backoff_s = BACKOFF_MIN_US / 1e6
+        if time.monotonic() >= self._reconnect_at:
+            self.close()
         try:
             while True:
                 if self._sent != build(self._sent[1]):
@@ -130,9 +137,10 @@ class NodePages:
         self._socket = connect(self.address, timeout_s=timeout_s, tls=self._tls, at=address)
         with contextlib.suppress(OSError):
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        hello = ClientSession.hello("raftlock-records", self._access_key, self._cluster_id)
+        hello = ClientSession.hello("raftlock-records", key_now(self._access_key), self._cluster_id)
         self._socket.sendall(framed([hello]))
-        check_hello(self._answer(hello[1], until))
+        check_hello(answer := self._answer(hello[1], until))
+        self._reconnect_at = time.monotonic() + lifetime_s(answer) / 2
         return self._socket
 
     def _answer(self, request_id: int, until: float) -> tuple[Any, ...]:

@@ -10,11 +10,13 @@ import ssl
 from collections.abc import Sequence
 from typing import Any
 
+from raftlock.client.access_keys import AccessKey
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
 from raftlock.client.errors import Unauthenticated, Unavailable
 from raftlock.client.net.alarm import Alarm
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
+from raftlock.client.net.credential import Credential
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import WireError
@@ -49,7 +51,11 @@ SHUTDOWN_TIMEOUT_S = 0.5
 """How long to wait for a connection to close gracefully."""
 WAKE_UP_S = 0.5
 """The longest interval between readings of the client's clock while any deadline is pending."""
+QUIET_WAIT_S = 0.3
+"""How long a connection with a new token waits for a moment without a request in flight."""
 
+_NO_KEY = "access_key"
+"""The entry of `failures` that is about no endpoint."""
 NO_LEADER = "the node has no leader"
 
 
@@ -62,11 +68,11 @@ class Link:
         endpoints: Sequence[str],
         rng: random.Random,
         tls: ssl.SSLContext | None,
-        access_key: str | None,
+        access_key: AccessKey,
     ) -> None:
         self._core = core
         self._tls = tls
-        self._access_key = access_key
+        self._credential = Credential(access_key)
         self._endpoints = endpoints
         self._rng = rng
         self._dialer = Dialer()
@@ -114,6 +120,7 @@ class Link:
             await asyncio.wait({wire.lost}, timeout=SHUTDOWN_TIMEOUT_S)
             wire.abort()
         self._alarm.cancel()
+        self._credential.close()
 
     async def _run(self) -> None:
         """Stay connected: to the leader if it is known, otherwise to the next node in rotation."""
@@ -123,6 +130,7 @@ class Link:
         wanted: str | None = None
         left = ""
         while True:
+            key = await self._key()
             # The membership may have changed since this client was configured. Once its endpoints
             # have all failed, also try the addresses that a node last reported.
             known = (
@@ -144,8 +152,8 @@ class Link:
             # restore in place.
             learnt = follows or endpoint not in self._endpoints
             cluster_id = self._core.cluster_id if learnt else None
-            wire = Connection(self._received, self._access_key, cluster_id)
-            began, rejected = loop.time(), False
+            wire = Connection(self._received, key, cluster_id)
+            began, rejected, is_outdated = loop.time(), False, False
             try:
                 async with asyncio.timeout(timeout_s) as limit:
                     await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
@@ -158,11 +166,9 @@ class Link:
                 check_hello(answer)
                 self._failed_count, self._rejection = 0, ()
                 self.failures.pop(endpoint, None)
-                self.wire = wire
-                self._core.connected(answer, client_now_us())
-                self.flush()
+                self._adopt(wire, key, answer)
                 left = endpoint
-                wanted = await self._use(wire, endpoint, hello_s)
+                wanted = await self._stay(endpoint, hello_s)
                 if self._core.leader_id:
                     tried = 0
                     self.failures = {e: why for e, why in self.failures.items() if e == endpoint}
@@ -175,8 +181,11 @@ class Link:
                 self.failures[endpoint] = f"{endpoint}: {error}"
             except Unauthenticated as error:
                 self.failures[endpoint] = f"{endpoint}: {error}"
-                self._rejection, rejected = error.details, True
+                is_outdated = self._credential.rejected()
+                if not is_outdated:
+                    self._rejection, rejected = error.details, True
             finally:
+                wire = self.wire or wire
                 wire.close()
                 if self.wire is wire:
                     self.wire = None
@@ -184,6 +193,10 @@ class Link:
                 else:
                     # A graceful TLS shutdown would wait 30 s for a silent peer.
                     wire.abort()
+            if is_outdated:
+                # This was no failure of the node, so try again at once with a new token.
+                wanted, left = (endpoint if follows else None), came_from
+                continue
             if not follows and not left:
                 self._attempt_failed(rejected=rejected)
             if follows and not left:
@@ -194,6 +207,71 @@ class Link:
             if loop.time() - began < FOLLOW_LEADER_S:
                 await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
                 pause_s = min(pause_s * 2, RECONNECT_MAX_S)
+
+    async def _key(self) -> str | None:
+        """Return the key for the next connection, once there is one."""
+        while True:
+            key = await self._credential.current()
+            self.failures.pop(_NO_KEY, None)
+            if self._credential.trouble:
+                self.failures[_NO_KEY] = self._credential.trouble
+            if not self._credential.is_missing:
+                return key
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def _adopt(self, wire: Connection, key: str | None, hello_answer: tuple[Any, ...]) -> None:
+        self._credential.accepted(key, hello_answer)
+        self.wire = wire
+        self._core.connected(hello_answer, client_now_us())
+        self.flush()
+
+    async def _stay(self, endpoint: str, hello_s: float) -> str | None:
+        """Use a node as `_use` does, through as many connections as the tokens' lifetimes require."""
+        refreshing = None
+        if self._credential.can_be_refreshed:
+            refreshing = asyncio.get_running_loop().create_task(self._refresh(endpoint))
+        try:
+            while True:
+                wire = self.wire
+                assert wire is not None
+                wanted = await self._use(wire, endpoint, hello_s)
+                if self.wire is wire:
+                    return wanted
+        finally:
+            if refreshing is not None:
+                refreshing.cancel()
+
+    async def _refresh(self, endpoint: str) -> None:
+        """Replace the connection before its token expires, but only with one that the node has accepted."""
+        while self._credential.can_be_refreshed:
+            key = await self._credential.successor()
+            wire = Connection(self._received, key, self._core.cluster_id)
+            try:
+                async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                    await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
+                    answer = await wire.hello
+                check_hello(answer)
+                await self._quiet()
+                old, self.wire = self.wire, None
+                assert old is not None
+                old.abort()
+                self._core.disconnected(client_now_us())
+                self._adopt(wire, key, answer)
+            except OSError, WireError, Unavailable, Unauthenticated:
+                # The old token is still good. If it expires first, `_run` reports what is wrong.
+                continue
+            finally:
+                if self.wire is not wire:
+                    wire.hello.cancel()
+                    wire.close()
+                    wire.abort()
+
+    async def _quiet(self) -> None:
+        """Wait briefly until no request would have to be repeated on another connection."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(QUIET_WAIT_S):
+                while self._core.asking.awaits_answer:  # noqa: ASYNC110 - the core has no callback for this
+                    await asyncio.sleep(TIMER_STEP_S)
 
     def _address_count(self, endpoints: Sequence[str]) -> int:
         return sum(map(self._dialer.address_count, endpoints))
@@ -209,7 +287,8 @@ class Link:
         self._failed_count += 1
         untried = self._address_count(self._endpoints) - self._failed_count
         if untried == 0 or (untried < 0 and rejected):
-            error = Unauthenticated(Status.UNAUTHENTICATED, self._rejection)
+            trouble = (self._credential.trouble,) if self._credential.trouble else ()
+            error = Unauthenticated(Status.UNAUTHENTICATED, self._rejection + trouble)
             self._core.rejected(error, client_now_us())
             self.flush()
 

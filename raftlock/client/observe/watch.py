@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import NoReturn, Self
 
 from raftlock.client import arguments
+from raftlock.client.access_keys import AccessKey
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.changes import Change
 from raftlock.client.core.watch import Subscription, WatchSession
@@ -43,7 +44,7 @@ class Watches:
         endpoints: Sequence[str],
         rng: random.Random,
         tls: ssl.SSLContext | None,
-        access_key: str | None,
+        access_key: AccessKey,
         timeout_ms: int,
     ) -> None:
         self._endpoints = endpoints

@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from raftlock.client import arguments
+from raftlock.client.access_keys import AccessKey, KeyPath, from_arguments
 from raftlock.client.arguments import Seconds, Tls
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
 from raftlock.client.core.results import AcquireResult, check_taken
@@ -63,7 +64,8 @@ class Client(SyncQueries):
         owner: str | None = None,
         request_timeout: Seconds = REQUEST_TIMEOUT_S,
         tls: Tls = None,
-        access_key: str | None = None,
+        access_key: AccessKey = None,
+        access_key_file: KeyPath = None,
     ) -> None:
         """Create a client without connecting.
 
@@ -76,7 +78,10 @@ class Client(SyncQueries):
             request_timeout: Seconds for which a request is retried on any node, from 0.1 to 600. An
                 acquire gets its `wait` in addition.
             tls: An `ssl.SSLContext`, or a function that returns one, to connect with TLS.
-            access_key: The API key, if the nodes have an access file.
+            access_key: The API key or JWT, if the nodes have an access file, or a function that
+                returns one. The function may be async, and is called again before a JWT expires.
+            access_key_file: A file that holds the API key or JWT, in place of `access_key`. It is
+                read again before a JWT expires.
 
         Raises:
             ValueError: An argument is invalid.
@@ -88,7 +93,7 @@ class Client(SyncQueries):
             owner=owner,
             request_timeout=request_timeout,
             tls=tls,
-            access_key=access_key,
+            access_key=from_arguments(access_key, access_key_file),
         )
         self._make()  # Validate the arguments now, not at first use.
 

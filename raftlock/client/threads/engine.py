@@ -11,6 +11,7 @@ from typing import Any
 
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, AsyncClient, renews_locks
 from raftlock.client.errors import ClientClosed
+from raftlock.client.net.credential import THREAD_NAME as TOKEN_THREAD_NAME
 from raftlock.client.threads.callbacks import Callbacks
 from raftlock.client.threads.loop_thread import LoopThread
 from raftlock.transport.resolver import THREAD_NAME as RESOLVER_THREAD_NAME
@@ -101,7 +102,7 @@ def _after_fork_in_child() -> None:
 
 def _close_at_exit() -> None:
     """Release the remaining locks, unless a daemon thread or greenlet may still be using them."""
-    ours = (THREAD_NAME, RESOLVER_THREAD_NAME)
+    ours = (THREAD_NAME, RESOLVER_THREAD_NAME, TOKEN_THREAD_NAME)
     others = set(threading.enumerate()) - {threading.current_thread()}
     in_use = gevent_patched() or any(thread.name not in ours for thread in others)
     engines = list(_running)

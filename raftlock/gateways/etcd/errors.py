@@ -72,6 +72,16 @@ class Failure(Enum):
         """Return the exception that ends a call with this status."""
         return RpcError(*self.value)
 
+    def because(self, why: str) -> RpcError:
+        """Return the same with a reason after etcd's text."""
+        code, text = self.value
+        return RpcError(code, f"{text}: {why}")
+
+    def reason_in(self, error: RpcError) -> str:
+        """Return the reason of an exception that `because` has made, or ""."""
+        before, _, why = error.text.partition(f"{self.value[1]}: ")
+        return "" if before else why
+
     def matches(self, error: RpcError) -> bool:
         """Return whether an exception has this status."""
         return (error.code, error.text) == self.value

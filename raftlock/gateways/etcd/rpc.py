@@ -71,6 +71,9 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """The client sent `hasleader`: it prefers an error to waiting for a leader."""
     deadline_s: float | None = None
     """When the transport cancels the call, on the event loop's clock."""
+    explains_token: bool = False
+    """Whether the refusal of a JWT may say why. Clients that got their token from Authenticate
+    compare the error's text to decide whether to authenticate again, so they get etcd's own."""
 
     def __repr__(self) -> str:
         return f"<Call from {self.peer.address}>"

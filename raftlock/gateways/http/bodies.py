@@ -89,7 +89,8 @@ def bearer(header: str | None) -> str | None:
         or not 1 <= len(token) <= limits.AUTH_SIZE_MAX
         or not token.isascii()
     ):
-        raise Problem("unauthenticated", "the Authorization header must be `Bearer API_KEY`")
+        why = f"the Authorization header must be `Bearer` and an API key or JWT of at most {limits.AUTH_SIZE_MAX} bytes"
+        raise Problem("unauthenticated", why)
     return token
 
 

@@ -184,7 +184,7 @@ async def _read_on(content: StreamReader, begin: bytes) -> bytes:
 
 
 def caller_of(request: web.BaseRequest) -> Caller:
-    """Identify the caller. The bearer token is its API key."""
+    """Identify the caller. The bearer token is its API key or JWT."""
     credentials = bodies.bearer(request.headers.get("Authorization"))
     caller = cast("Protocol", request.protocol).caller(request, credentials)
     request[CALLER] = caller

@@ -163,6 +163,6 @@ def document() -> dict[str, Any]:
         },
         "components": {
             "schemas": SCHEMAS,
-            "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer", "description": "An API key from `raftlock access key`."}},
+            "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer", "description": "An API key from `raftlock access key`, or a JWT from an issuer in the access file."}},
         },
     }  # fmt: skip

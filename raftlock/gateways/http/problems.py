@@ -31,7 +31,7 @@ REFUSED, NOT_TAKEN, UNKNOWN = "refused", "not_taken", "unknown"
 
 KINDS = {
     "bad-request": Kind(400, "A field is missing or invalid", REFUSED),
-    "unauthenticated": Kind(401, "The API key is missing or invalid", REFUSED),
+    "unauthenticated": Kind(401, "The API key or token is missing or invalid", REFUSED),
     "forbidden": Kind(403, "The request is not permitted", REFUSED),
     "not-found": Kind(404, "Not found", REFUSED),
     "method-not-allowed": Kind(405, "Method not allowed", REFUSED),

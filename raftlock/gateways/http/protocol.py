@@ -12,6 +12,7 @@ from collections.abc import Callable
 from http import HTTPStatus
 
 from aiohttp import HttpVersion11, web
+from aiohttp.http_exceptions import LineTooLong
 
 from raftlock.gateways.http.problems import CONTENT_TYPE, Problem
 from raftlock.gateways.local.model import Caller
@@ -20,6 +21,7 @@ from raftlock.transport.connections import address_text
 from raftlock.transport.hosts import NOBODY, Networks
 from raftlock.transport.proxies import forwarded_for
 from raftlock.transport.tls import shown_name
+from raftlock_wire.limits import HTTP_HEADER_SIZE_MAX
 
 log = logging.getLogger("raftlock.http")
 
@@ -49,6 +51,7 @@ class Protocol(web.RequestHandler):
             keepalive_timeout=idle_timeout_s,
             # Handlers refuse compressed bodies, so a decompression bomb never expands in memory.
             auto_decompress=False,
+            max_field_size=HTTP_HEADER_SIZE_MAX,
             access_log=None,  # type: ignore[arg-type]  # aiohttp documents None as off
         )
         self._bad_http = bad_http
@@ -109,6 +112,9 @@ class Protocol(web.RequestHandler):
         else:
             self._bad_http()
             first_line = (message or str(exc)).strip().partition("\n")[0]
+            if isinstance(exc, LineTooLong):
+                # aiohttp quotes the line, which may hold a token.
+                first_line = f"a line is too long; a header may have {HTTP_HEADER_SIZE_MAX} bytes"
             problem = Problem(
                 "bad-request", f"malformed HTTP request: {first_line:.200}", field="request"
             )

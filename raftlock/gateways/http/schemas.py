@@ -128,7 +128,7 @@ _LOCK = {
     "elapsedMs": _ELAPSED,
     "principal": {
         "type": "string",
-        "description": "The holder's authenticated name (API key or client certificate); empty without authentication.",
+        "description": "The holder's authenticated name (API key, JWT or client certificate); empty without authentication.",
     },
     "clientAddress": {
         "type": "string",

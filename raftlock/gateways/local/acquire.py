@@ -19,6 +19,7 @@ from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection
 from raftlock.gateways.local.errors import (
     Cancelled,
     ForceReleased,
+    InvalidCredentials,
     KeySessionExpired,
     NotServed,
     Refused,
@@ -41,6 +42,7 @@ HOLDER_LOOKUP_S = 1.0
 KEEP_ALIVE_S = 15.0
 KEYED_POLL_S = 0.5
 """Another request with the same key may receive the session's events, so each polls, at least four times per TTL."""
+TOKEN_ENDS = "the token expires during the wait; repeat the request with a new one (the same Idempotency-Key keeps its place in the queue)"
 
 
 class Acquisition:
@@ -216,6 +218,11 @@ class Acquisition:
             if self._node_stops:
                 await self._cancel()
                 raise NotServed(unknown=False, why="this node is being stopped")
+            usable_s = self._connection.usable_until_s - self._clock()
+            if usable_s <= 0:
+                # Withdraw while the token still allows it, or the waiter would be left in the queue.
+                await self._cancel()
+                raise InvalidCredentials(unknown=self.keyed, why=TOKEN_ENDS)
             left_s = self._wait_until_s - self._clock()
             if left_s <= 0 and not self.keyed:
                 await self._cancel()
@@ -224,11 +231,12 @@ class Acquisition:
                 raise WaitUnconfirmed(
                     unknown=True, why="the cluster has not confirmed how the wait ended"
                 )
-            event = await self._connection.event(min(poll_s, max(left_s, 0.05)))
+            event = await self._connection.event(min(poll_s, usable_s, max(left_s, 0.05)))
             if self._connection.closed_because:
                 raise NotServed(unknown=True, why=self._connection.closed_because)
             if event is None:
-                if not self._node_stops and not await self._nothing_missed():
+                is_over = self._node_stops or self._clock() >= self._connection.usable_until_s
+                if not is_over and not await self._nothing_missed():
                     return 0
                 continue
             code = answers.Pushed.from_array(event).code

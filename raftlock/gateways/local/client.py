@@ -46,6 +46,7 @@ from raftlock.gateways.local.pool import ConnectionPool
 from raftlock.gateways.local.watch import LocalWatch
 from raftlock.gateways.ports import LocalNode, Priority
 from raftlock_wire import answers
+from raftlock_wire.ids import is_jwt
 from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -159,7 +160,8 @@ class LocalClient:
             connection, nonce = self._pool.take(caller), self._nonces
         else:
             # A key's session is shared with its retries on other nodes. A later acquire in it would erase the outcome.
-            connection, nonce = self._pool.open(caller), partial(self._nonce_of, key, caller)
+            connection = self._pool.open(caller)
+            nonce = partial(self._nonce_of, key, caller, connection)
         acquisition = Acquisition(
             connection, request, nonce=nonce, keyed=key is not None, clock=self.clock
         )
@@ -169,6 +171,8 @@ class LocalClient:
         is_brief = key is not None and not request.wait_ms
         self._brief += is_brief
         try:
+            if key is not None and is_jwt(caller.credentials):
+                await connection.greeted()
             lease = await acquisition.run()
         except BaseException:
             self._finish(caller, connection, acquisition)
@@ -344,14 +348,15 @@ class LocalClient:
         with self._connected(caller, priority) as (connection, until_s):
             return await connection.call(op, *fields, until_s=until_s)
 
-    def _nonce_of(self, key: str, caller: Caller) -> bytes:
+    def _nonce_of(self, key: str, caller: Caller, connection: LocalConnection) -> bytes:
         """Derive a session nonce from an idempotency key, identically on every node of the cluster.
 
         The caller's identity is part of the hash, so one caller's key can never name another's session (R8).
+        A JWT counts only by its principal, so that a retry with a refreshed one keeps its place in the queue.
         """
         digest = hashlib.blake2b(digest_size=16, person=self._key_namespace)
-        parts = [self._cluster_id(), caller.principal, key]
-        if caller.credentials is not None:
+        parts = [self._cluster_id(), connection.principal, key]
+        if caller.credentials is not None and connection.principal == caller.principal:
             parts.append(caller.credentials)
         for part in parts:
             encoded = part.encode()

@@ -4,6 +4,7 @@ It retries a request until the answer is final, and tracks whether an unanswered
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -31,10 +32,11 @@ from raftlock_wire.answers import (
     Overloaded,
     Pushed,
     Renewed,
+    Welcome,
 )
 from raftlock_wire.codec import unpack_own
 from raftlock_wire.limits import PROTOCOL_VERSION
-from raftlock_wire.messages import Event, Op
+from raftlock_wire.messages import TOKEN_EXPIRES_IN, Event, Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
@@ -47,6 +49,8 @@ BACKOFF_MIN_S = 0.01
 BACKOFF_MAX_S = 0.5
 EVENTS_MAX = 64
 """Older events are dropped. A waiting acquire detects that and asks again, and a watch ends."""
+TOKEN_MARGIN_S = 0.5
+"""This long before its token expires, a connection is no longer reused, and a wait on it ends."""
 UPGRADING = "this request needs a newer release on every node of the cluster; finish the upgrade"
 
 _HELLO_ID = 1
@@ -127,11 +131,15 @@ class LocalConnection:
         self.closed_because = ""
         """Why the connection was closed, or "" while it is open."""
         self._credentials_refused = False
+        self._is_welcome = False
+        self._greeted = asyncio.Event()
+        self.usable_until_s = math.inf
+        """Shortly before the node closes the connection because its token expires."""
 
     @property
     def reusable(self) -> bool:
         """Return whether it is open, and the node has answered all its attempts."""
-        return not (self.closed_because or self._unanswered)
+        return not (self.closed_because or self._unanswered) and self.clock() < self.usable_until_s
 
     def open(self, client_name: str) -> None:
         """Attach to the node and send the hello. Raise NotServed if the node refuses clients."""
@@ -142,6 +150,10 @@ class LocalConnection:
             int(Op.HELLO), self._take_id(), PROTOCOL_VERSION, PROTOCOL_VERSION, None, self._credentials, client_name,
         )  # fmt: skip
         self._node.client_frame(self, pack_own([hello]))
+
+    async def greeted(self) -> None:
+        """Wait until the hello is answered or the connection closed. Then `principal` is that of its JWT."""
+        await self._greeted.wait()
 
     def finish(self) -> None:
         """Detach from the node. As with any disconnect, this releases no lock."""
@@ -159,8 +171,7 @@ class LocalConnection:
             if request_id == 0:
                 self._event(message)
             elif request_id == _HELLO_ID:
-                status = Answer.from_array(message).status
-                self._credentials_refused |= status == Status.UNAUTHENTICATED
+                self._hello_answered(message)
             else:
                 self._unanswered -= 1
                 if request_id == self._awaited_id:
@@ -171,9 +182,19 @@ class LocalConnection:
         self.closed_because = self.closed_because or "the node dropped the request"
         self._end_attempt()
         self._event_arrived.set()
+        self._greeted.set()
 
     def want_input(self, wanted: bool) -> None:
         """Ignore backpressure, since only one request is in progress at a time."""
+
+    def _hello_answered(self, answer: Array) -> None:
+        status = Answer.from_array(answer).status
+        self._credentials_refused |= status == Status.UNAUTHENTICATED
+        if status == Status.OK:
+            self._is_welcome = True
+            left_ms = Welcome.from_array(answer).limits.get(TOKEN_EXPIRES_IN, math.inf)
+            self.usable_until_s = self.clock() + left_ms / 1_000 - TOKEN_MARGIN_S
+            self._greeted.set()
 
     def _event(self, event: Array) -> None:
         if Pushed.from_array(event).code == Event.GOODBYE:
@@ -199,8 +220,9 @@ class LocalConnection:
         while not self.closed_because:
             attempts += 1
             array = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
-            if self._credentials_refused:
-                raise InvalidCredentials(unknown=False, why=self.closed_because)
+            if self.closed_because and not self._is_welcome:
+                # The node reads nothing that follows a hello which it does not accept.
+                break
             reply = None
             if array is not None:
                 _, status, final = array[:3]
@@ -221,6 +243,8 @@ class LocalConnection:
             backoff_s = min(backoff_s * 2, BACKOFF_MAX_S)
             await asyncio.sleep(pause_s)
             sent_s = self.clock()
+        if self._credentials_refused:
+            raise InvalidCredentials(unknown=False, why=self.closed_because)
         raise NotServed(
             unknown=unknown, why=self.closed_because or why, retry_after_ms=retry_after_ms
         )

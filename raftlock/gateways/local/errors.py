@@ -28,7 +28,7 @@ class Overloaded(NotServed):
 
 
 class InvalidCredentials(NotServed):
-    """The node refused the caller's API key, so the request was never considered."""
+    """The node refused the caller's API key or token, or the token expired during a wait."""
 
 
 class KeySessionExpired(NotServed):

@@ -16,7 +16,7 @@ class Caller:
 
     address: str
     credentials: str | None
-    """Its API key."""
+    """Its API key or JWT."""
     principal: str = ""
     """The name in its certificate, or "" if none was required."""
     stays: bool = False

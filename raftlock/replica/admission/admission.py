@@ -343,7 +343,7 @@ class Admission:
         origin.in_flight += 1
         self._outbox.answers(origin, [answer])
         if not origin.greeted:
-            reason, text = refused_hello(answer)
+            reason, text = refused_hello(origin, answer)
             self._refusals.count(origin, answer.status, reason)
             self.close(origin, "hello", text, reason)
 

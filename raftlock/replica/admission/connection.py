@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS
 from raftlock.replica.admission.authorization import Rights
+from raftlock.replica.admission.principals import TokenVerdict
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, QuotaExceeded
 from raftlock_wire.codec import pack
@@ -41,6 +42,7 @@ class ClientConnection:
         "proxied",
         "rights",
         "routed",
+        "token",
         "waiting_size",
     )
 
@@ -55,6 +57,8 @@ class ClientConnection:
         self.name(principal)
         self.key = ""
         """The hash of its access key. Empty if it sent none, or there is no access file."""
+        self.token: TokenVerdict | None = None
+        """The verdict on its JWT, if it sent one."""
         self.rights: Rights | None = None
         """None if everything is allowed, or if a follower does the checking."""
         self.concealed: set[int] = set()

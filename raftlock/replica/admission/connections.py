@@ -7,6 +7,7 @@ from raftlock.replica.admission.classify import bad_request
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.decode import Malformed, Message
 from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.admission.principals import TokenVerdict
 from raftlock.replica.admission.relay import Array, relay
 from raftlock_wire import limits
 from raftlock_wire.answers import (
@@ -21,6 +22,7 @@ from raftlock_wire.answers import (
 )
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Membership
+from raftlock_wire.messages import TOKEN_EXPIRES_IN
 from raftlock_wire.own import pack_own
 from raftlock_wire.requests import Hello, Request
 from raftlock_wire.status import Status
@@ -109,6 +111,11 @@ class Clients:
 
     # Hello and access
 
+    def token_decided(self, conn_id: int, verdict: TokenVerdict) -> None:
+        """Record the verdict on the JWT in a hello, before that hello is passed to the replica."""
+        if conn_id in self.local:
+            self.local[conn_id].token = verdict
+
     def hello(
         self, origin: ClientConnection, messages: Sequence[Message], membership: Membership
     ) -> Answer:
@@ -127,7 +134,8 @@ class Clients:
             return bad_request(request.id, "cluster_id", problem)
         if self._access is not None and not _authenticate(origin, request.auth, self._access):
             status = int(Status.UNAUTHENTICATED)
-            return Forbidden(id=request.id, status=status, final=False, why=UNKNOWN_KEY)
+            why = UNKNOWN_KEY if origin.token is None else origin.token.why
+            return Forbidden(id=request.id, status=status, final=False, why=why)
         origin.greeted = True
         origin.client_name = request.client_name
         # A client behind a proxy would leave it for the leader's address, which it may not be able to reach.
@@ -139,6 +147,8 @@ class Clients:
             "requests_max": limits.REQUESTS_PER_CONNECTION_MAX,
             "slots_max": limits.SLOTS_MAX,
         }
+        if origin.token is not None:
+            bounds[TOKEN_EXPIRES_IN] = origin.token.expires_in_ms
         return Welcome(
             id=request.id,
             version=version,
@@ -214,8 +224,12 @@ class Clients:
 
 
 def _authenticate(origin: ClientConnection, key: str | None, access: Access) -> bool:
-    """Set a client's principal and rights. Return False if its key is unknown."""
-    if key is not None:
+    """Set a client's principal and rights. Return False if its key is unknown or its token invalid."""
+    if origin.token is not None:
+        if not origin.token.principal:
+            return False
+        origin.name(origin.token.principal)
+    elif key is not None:
         origin.key = digest_of(key)
         name = access.owner_of(origin.key)
         if name is None:
@@ -225,10 +239,10 @@ def _authenticate(origin: ClientConnection, key: str | None, access: Access) -> 
     return True
 
 
-def refused_hello(answer: Answer) -> tuple[str, str]:
+def refused_hello(origin: ClientConnection, answer: Answer) -> tuple[str, str]:
     """Return why a hello was refused: the reason that is counted, and the text of the goodbye."""
     if isinstance(answer, Forbidden):
-        reason, text = "access_key", answer.why
+        reason, text = origin.token.reason if origin.token else "access_key", answer.why
     elif isinstance(answer, UnsupportedVersion):
         low, high = answer.version_min, answer.version_max
         spoken = f"{low}" if low == high else f"{low} to {high}"

@@ -38,6 +38,15 @@ class Issuer(NamedTuple):
         return not self.jwks.startswith("/")
 
 
+class TokenVerdict(NamedTuple):
+    """What the server has found out about the JWT in a hello. It has a principal or a reason."""
+
+    principal: str = ""
+    expires_in_ms: int = 0
+    reason: str = ""
+    why: str = ""
+
+
 def issuer_and_subject(principal: str) -> tuple[str, str]:
     """Split the name of a token's principal. Any other name gives two empty strings."""
     if not principal.startswith(JWT_PRINCIPAL_PREFIX):

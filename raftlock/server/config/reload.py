@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
+from raftlock.replica.admission.authorization import Access
 from raftlock.replica.replica import Replica
 from raftlock.server.config.access_file import AccessFile
 from raftlock.server.config.load import ServerConfig
@@ -21,6 +22,7 @@ class Reloader:
         config: ServerConfig,
         *,
         wake: Callable[[], None],
+        access_changed: Callable[[Access], None] = lambda _access: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Read the files, or raise ConfigError. `wake` asks the replica for a turn."""
@@ -28,6 +30,7 @@ class Reloader:
         self._access = AccessFile(config.access, clock=clock) if config.access else None
         self._has_tls = bool(config.tls_cert)
         self._wake = wake
+        self._access_changed = access_changed
         self._replica: Replica | None = None
         self._revoked_left = False
         """Whether connections with a revoked key are still open."""
@@ -63,6 +66,8 @@ class Reloader:
 
     def _publish(self, replica: Replica, *, rules_changed: bool) -> None:
         replica.status.reload_failed = [name for name, failed in self.failed.items() if failed]
+        if self._access is not None and rules_changed:
+            self._access_changed(self._access.access)
         if self._access is not None and (rules_changed or self._revoked_left):
             self._revoked_left = replica.allow(self._access.access)
             self._wake()

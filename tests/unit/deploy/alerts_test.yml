@@ -150,6 +150,22 @@ tests:
               summary: "a cannot reload its access files."
               description: "The previous files stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why."
 
+  - name: an issuer's keys that cannot be fetched
+    interval: 1m
+    input_series:
+      - series: 'raftlock_jwks_failed{job="raftlock", instance="a", issuer="k8s"}'
+        values: "0 1 1 1 1 1 1 1"
+      - series: 'raftlock_jwks_failed{job="raftlock", instance="a", issuer="api"}'
+        values: "0 1 1 0 0 0 1 1"
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: RaftlockJwksFetchFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock, instance: a, issuer: k8s}
+            exp_annotations:
+              summary: "a cannot load the keys of the token issuer k8s."
+              description: "Its last good keys stay in use, so tokens with a new key are refused, and after a restart all are. jwks_failed in its log says why."
+
   - name: a member on an older copy, and the wait after a recovery
     interval: 1m
     input_series:

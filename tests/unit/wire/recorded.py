@@ -8,7 +8,10 @@ from functools import cache
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from raftlock.replica.admission.authorization import Access
 from raftlock.replica.admission.connections import goodbye
+from raftlock.replica.admission.principals import TokenVerdict
+from raftlock.server.identity.verifier import EXPIRED
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import FrameTooLarge
@@ -174,6 +177,22 @@ def _connection(r: Recorder) -> None:
     r.served.replicas[1].stop()
     r.served.settle()
     r.event("goodbye: stopping", 7)
+
+
+def _tokens(r: Recorder) -> None:
+    replica = r.served.replicas[1]
+    replica.allow(Access({}, []))
+    request = (Op.HELLO, 1, 1, 1, None, "header.claims.signature", CLIENT_NAME)
+    for name, verdict in {
+        "hello with an expired token": TokenVerdict(reason=EXPIRED.reason, why=EXPIRED.why),
+        "hello with a token": TokenVerdict("jwt:api:ann", expires_in_ms=600_000),
+    }.items():
+        connection = r.served.connect()
+        replica.clients.token_decided(connection, verdict)
+        r.found.append(Recorded(name, request, r.served.send(connection, pack([request]))[0]))
+    replica.close_client(connection, "token_expired", EXPIRED.why, "token_not_refreshed")
+    r.served.settle()
+    r.found.append(Recorded("goodbye: token expired", None, r.served.frames[connection][-1]))
 
 
 def _sessions(r: Recorder) -> None:
@@ -519,6 +538,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _watches: lambda: Recorder(3, version=8),
     _backup: lambda: Recorder(version=9),
     _transfer: Recorder,
+    _tokens: Recorder,
 }
 
 

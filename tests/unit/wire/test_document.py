@@ -64,8 +64,6 @@ INTERNAL = {
     *(name for name in vars(limits) if name.startswith(("HTTP_", "KEY_", "KEYS_"))),
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
-RESERVED = {"UNAUTHENTICATED"}
-"""Statuses that no recording has: only a node with an access file sends it (tests/unit/replica/admission/test_access.py)."""
 
 
 def _names(codes: dict[int, Any]) -> dict[int, str]:
@@ -247,13 +245,13 @@ def test_every_answer_of_the_document_was_recorded() -> None:
         (request.name, row.status, row.finals)
         for request in DOCUMENT.requests.values()
         for row in request.answers
-        if (request.code, row) not in seen and row.status not in RESERVED
+        if (request.code, row) not in seen
         if not (request.code == Op.ACQUIRE_CLAIMS and (Op.ACQUIRE, row) in seen)
     ]
 
     assert missing == []
     assert items == {item.status for item in DOCUMENT.items}
-    assert {a.status for a in DOCUMENT.any_answers} - anywhere == RESERVED
+    assert {a.status for a in DOCUMENT.any_answers} - anywhere == set()
     assert {r.message[1] for r in recorded() if r.request is None} == {*DOCUMENT.events, 15}
 
 

@@ -13,6 +13,7 @@ from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AcquireResult, RaftlockError
+from raftlock.client.access_keys import key_now
 from raftlock.loadgen.load import Tally, find_leader, run_load
 from raftlock_wire.limits import ORDINARY_REQUESTS_MAX, SLOTS_MAX
 
@@ -87,7 +88,7 @@ def bench(
             seconds=seconds,
             warmup=WARM_UP_S,
             tls=context,
-            access_key=key,
+            access_key=key_now(key),
         )
         return leader, tally, took
 

@@ -3,6 +3,7 @@
 import json
 import os
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -66,20 +67,33 @@ def server(config_file: Path | None, **flags: Any) -> None:
 
 
 def check_start(config: ServerConfig) -> None:
-    """Raise UsageError for a missing extra, an unusable TLS or access file, or an unauthenticated public port."""
+    """Raise UsageError for a missing extra, an unusable TLS, access or JWKS file, or an unauthenticated public port."""
     if config.etcd_address:
         need_etcd_extra("etcd_address")
     try:
         if config.tls_cert:
             Certificates(config)
         if config.access:
-            read_access(config.access)
+            for problem in _jwks_problems(config, urls=False):
+                raise ConfigError("access", problem)
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     try:
         check_exposure(config)
     except ConfigError as error:
         raise click.UsageError(error.problem) from error
+
+
+def _jwks_problems(config: ServerConfig, *, urls: bool) -> Iterator[str]:
+    """Read the access file, and yield why its issuers' JWKS URLs, or else their files, cannot be loaded."""
+    for issuer in read_access(config.access).issuers:
+        if issuer.has_url == urls:
+            from raftlock.server.identity.jwks import JwksError, load_keys
+
+            try:
+                load_keys(issuer)
+            except JwksError as error:
+                yield f"jwks of {issuer.name}: {error}"
 
 
 @click.group(name="config", cls=Group)
@@ -120,7 +134,7 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     """Validate a node's configuration and print the result.
 
     Combines the file, environment variables and options as `raftlock server` would, without starting a node. Warns
-    about certificates that expire soon and about unknown RAFTLOCK_ variables.
+    about certificates that expire soon, JWKS URLs that cannot be fetched and unknown RAFTLOCK_ variables.
 
     \b
     Example:
@@ -136,6 +150,8 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     for name, days in Certificates(config).soon().items():
         ends = f"expires in {days} days" if days > 0 else "has expired"
         warn(f"{name}: a certificate {ends}")
+    for problem in _jwks_problems(config, urls=True) if config.access else ():
+        warn(problem)
     for name, near in unread(os.environ):
         meant = f"; did you mean {near}?" if near else ""
         warn(f"unknown environment variable {name}{meant}")

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.rpc import Call, Code, Peer, RpcError
+from raftlock_wire.limits import AUTH_SIZE_MAX
 
 type Headers = Sequence[tuple[bytes, bytes]]
 
@@ -35,7 +36,9 @@ class Exchange(ABC):
         get = self.headers.get
         # The JSON API takes any gRPC metadata with a prefix.
         token = get(b"token") or get(b"authorization") or get(b"grpc-metadata-token")
-        if token and len(token) > limits.TOKEN_SIZE_MAX:
+        is_bearer = token is not None and token[:7].lower() == b"bearer "
+        token = token[7:] if token and is_bearer else token
+        if token and len(token) > AUTH_SIZE_MAX:
             raise RpcError(Code.UNAUTHENTICATED, "etcdserver: invalid auth token")
         requires_leader = (get(b"hasleader") or get(b"grpc-metadata-hasleader")) == b"true"
         deadline_s = None
@@ -46,8 +49,8 @@ class Exchange(ABC):
             self._timer = loop.call_later(timeout_s, self._expire)
         # A call may last for days, and its headers are not counted as memory.
         self.headers.clear()
-        text = token.removeprefix(b"Bearer ").decode(errors="replace") if token else None
-        return Call(self.peer, text, requires_leader, deadline_s)
+        text = token.decode(errors="replace") if token else None
+        return Call(self.peer, text, requires_leader, deadline_s, explains_token=is_bearer)
 
     def end_call(self) -> None:
         """Forget the task and the deadline."""

@@ -14,6 +14,7 @@ from raftlock.gateways.etcd.net.connection import Connection, Port
 from raftlock.gateways.etcd.net.exchange import Exchange
 from raftlock.gateways.etcd.net.json_api import JSON, error_fields
 from raftlock.gateways.etcd.rpc import Code, RpcError
+from raftlock_wire.limits import HTTP_HEADER_SIZE_MAX
 
 
 class Http1Connection(Connection):
@@ -85,6 +86,7 @@ class _Handler(web.RequestHandler):
             server,
             loop=asyncio.get_running_loop(),
             auto_decompress=False,
+            max_field_size=HTTP_HEADER_SIZE_MAX,
             read_bufsize=limits.READ_SIZE_PER_TURN,
             access_log=None,  # type: ignore[arg-type]  # aiohttp documents None as off
         )

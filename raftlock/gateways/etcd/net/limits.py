@@ -31,7 +31,6 @@ JSON_MARKS_MAX = 16_384
 """Brackets, quotes, commas and escapes in one request: twice those of a full Txn. Parsing time grows with them."""
 JSON_DEPTH_MAX = 64
 HEADERS_SIZE_MAX = 16 << 10
-TOKEN_SIZE_MAX = 1_024
 REQUEST_TIMEOUT_S = 10
 """From the headers of a unary call to the end of its request."""
 

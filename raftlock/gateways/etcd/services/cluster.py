@@ -86,14 +86,16 @@ class ClusterService:
     async def authenticate(
         self, call: Call, request: pb.AuthenticateRequest
     ) -> pb.AuthenticateResponse:
-        """Check that the password is an access key. It is also the token, so any node accepts that."""
+        """Check that the password is an API key or a JWT. It is also the token, so any node accepts that."""
         if not self._order.has_access_rules:
             raise Failure.AUTH_NOT_ENABLED.error()
         if not request.password:
             raise Failure.AUTH_FAILED.error()
         try:
-            await self._node_status(replace(call, token=request.password))
+            await self._node_status(replace(call, token=request.password, explains_token=True))
         except RpcError as error:
+            if why := Failure.INVALID_TOKEN.reason_in(error):
+                raise Failure.AUTH_FAILED.because(why) from None
             if Failure.INVALID_TOKEN.matches(error):
                 raise Failure.AUTH_FAILED.error() from None
             raise

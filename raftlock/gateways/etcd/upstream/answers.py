@@ -43,6 +43,7 @@ class KeyRejected(Answer, kw_only=True):
     """The answer to every request of a connection whose access key the node has refused."""
 
     status: int = int(Status.UNAUTHENTICATED)
+    why: str = ""
 
 
 class Head(Struct, array_like=True, gc=False):
@@ -75,6 +76,7 @@ def _decode_kept(message: Raw) -> Answer:
 
 type _Decode = Callable[[Raw], Answer]
 
+decode_rejection = Decoder(KeyRejected).decode
 decode_head = Decoder(Head).decode
 _decode_plain = Decoder(Answer).decode
 _ACCEPTED: Mapping[type[r.Request], _Decode] = {

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.rpc import Call, Code, RpcError
-from raftlock.gateways.etcd.upstream.answers import error_of, is_transient
+from raftlock.gateways.etcd.upstream.answers import KeyRejected, error_of, is_transient
 from raftlock.gateways.etcd.upstream.pool import Dial, Pool
 from raftlock.gateways.etcd.upstream.view import ClusterView
 from raftlock_wire.answers import Answer, Overloaded
-from raftlock_wire.ids import NO_NODE
+from raftlock_wire.ids import NO_NODE, is_jwt
 from raftlock_wire.keys import KeyOperation, KeysAnswer, KeysResult, Txn
 from raftlock_wire.requests import NodeStatus, ReadKeys, Request, WriteKeys
 from raftlock_wire.status import Status
@@ -140,6 +140,10 @@ class Attempts:
         """Wait until the next attempt is due. Raise RpcError if there is to be none."""
         if refusal.status == Status.UNKNOWN and self._retry is not Retry.AT_MOST_ONCE:
             self._is_in_doubt = True
+        elif (
+            type(refusal) is KeyRejected and self._call.explains_token and is_jwt(self._call.token)
+        ):
+            raise Failure.INVALID_TOKEN.because(refusal.why)
         elif not is_transient(refusal):
             raise error_of(refusal)
         if self._call.requires_leader and self._view.lacks_leader:

@@ -8,7 +8,12 @@ from msgspec import Raw
 from msgspec.msgpack import Decoder, encode
 
 from raftlock.gateways.etcd.errors import Failure
-from raftlock.gateways.etcd.upstream.answers import Head, KeyRejected, decode_answer, decode_head
+from raftlock.gateways.etcd.upstream.answers import (
+    Head,
+    decode_answer,
+    decode_head,
+    decode_rejection,
+)
 from raftlock.gateways.etcd.upstream.view import ClusterView
 from raftlock.replica.admission.classify import overloaded
 from raftlock.transport.frames import FramedProtocol, frame
@@ -189,16 +194,16 @@ class Connection(FramedProtocol):
                     self._view.status_is(answer)
                 _settle(answered, answer)
             elif head.id == _HELLO_ID:
-                self._greeted(head.status)
+                self._greeted(head.status, message)
             elif head.id == 0 and head.status == Event.KEYS_WATCHED:
                 self._watched(Batch(_decode_watched(message), len(message)))
 
-    def _greeted(self, status: int) -> None:
+    def _greeted(self, status: int, message: Raw) -> None:
         if status == Status.OK:
             self._is_greeted = True
             self._flush()
         else:
-            self.close(KeyRejected(id=0) if status == Status.UNAUTHENTICATED else None)
+            self.close(decode_rejection(message) if status == Status.UNAUTHENTICATED else None)
 
     def _watched(self, batch: Batch) -> None:
         if batch.watched.wants_ack:

@@ -42,7 +42,7 @@ def test_a_refused_hello_is_told_in_words(
     origin = ClientConnection(node=NO_NODE, conn_id=1, principal="", address="a:1")
     answer = clients.hello(origin, decode_frame(pack(requests)), members_of(3))
 
-    assert refused_hello(answer) == (reason, f"the hello was refused: {words}")
+    assert refused_hello(origin, answer) == (reason, f"the hello was refused: {words}")
     assert reason in CLIENT_REASONS
 
 

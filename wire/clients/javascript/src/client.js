@@ -3,6 +3,7 @@
 import { Block, enclosing, mayBeNested } from "./blocks.js";
 import { Clock } from "./clock.js";
 import { Cluster } from "./cluster.js";
+import { accessKeyOf } from "./credential.js";
 import { Dialer } from "./dialer.js";
 import { Election } from "./election.js";
 import { withEnvironment } from "./environment.js";
@@ -11,7 +12,6 @@ import { Holder } from "./holder.js";
 import { Lock } from "./lock.js";
 import {
   ACQUIRE_OPTIONS,
-  accessKeyOf,
   BLOCK_OPTIONS,
   CLIENT_OPTIONS,
   CLOSE_OPTIONS,
@@ -39,7 +39,8 @@ import { Watches } from "./watches.js";
  * @property {number | undefined} [sessionTtl] Milliseconds that the session survives without a keep-alive, from 1,000 to 300,000. Default: 10,000.
  * @property {number | undefined} [timeout] Milliseconds for which a request is retried, in addition to an acquire's `wait`. Default: 5,000.
  * @property {string | undefined} [clusterId] Refuse to connect to a cluster with any other ID.
- * @property {string | undefined} [accessKey] The API key, if the nodes have an access file.
+ * @property {string | (() => string | Promise<string>) | undefined} [accessKey] The API key or JWT, if the nodes have an access file, or a function that returns one. The function is called again before a JWT expires.
+ * @property {string | URL | undefined} [accessKeyFile] A file that holds the API key or JWT, in place of `accessKey`. It is read again before a JWT expires.
  * @property {import("node:tls").ConnectionOptions | undefined} [tls] Enables TLS. Pass the PEM contents of `ca`, and of `cert` and `key` for mTLS.
  * @property {((address: string) => import("node:stream").Duplex) | undefined} [connect] Opens a connection, in place of TCP or TLS.
  * @property {Clock | undefined} [clock] Replaces the clock, for tests.
@@ -149,12 +150,13 @@ export class Client {
     checkOptions(options, CLIENT_OPTIONS, "new Client");
     const { endpoints, owner = defaultOwner(), sessionTtl = 10_000, timeout = 5_000 } = options;
     const { clusterId = null, tls } = options;
-    const accessKey = accessKeyOf(options.accessKey);
+    const accessKey = accessKeyOf(options);
     const { clock = new Clock(), random = Math.random } = options;
     const { connect } = options;
     const dialer = connect ? { connect, addressCount: () => 1 } : new Dialer(tls);
     checkTimeout(timeout);
-    checkRequest([Op.HELLO, 1, 1, 1, clusterId, accessKey, owner], {
+    const key = typeof accessKey === "function" ? null : accessKey;
+    checkRequest([Op.HELLO, 1, 1, 1, clusterId, key, owner], {
       cluster_id: "clusterId",
       auth: "accessKey",
       client_name: "owner",
@@ -204,7 +206,7 @@ export class Client {
    * @throws {import("./errors.js").Deadlock} The wait could never end, because of the locks of enclosing `withLock` blocks.
    * @throws {Unavailable} No node responded in time. The acquire had no effect.
    * @throws {OutcomeUnknown} It is unknown whether the lock was granted. The client keeps cancelling the acquire in the background.
-   * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key.
+   * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key or JWT.
    * @throws {ClientClosed} The client was closed before or during the call.
    */
   async acquire(names, options = {}) {

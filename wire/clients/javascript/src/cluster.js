@@ -6,6 +6,7 @@
 import { setMaxListeners } from "node:events";
 import { Backoff } from "./clock.js";
 import { Connection } from "./connection.js";
+import { Credential } from "./credential.js";
 import { parseAddress } from "./dialer.js";
 import { BadRequest, RaftlockError, Unauthenticated } from "./errors.js";
 import { Op, Status } from "./protocol.js";
@@ -62,7 +63,7 @@ export class Cluster {
    * @param {() => number} options.random
    * @param {string} options.name
    * @param {{clusterId: string | null}} options.pinned the only cluster to talk to, once it is known
-   * @param {string | null} options.accessKey
+   * @param {string | import("./credential.js").KeyFunction | null} options.accessKey
    * @param {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} options.dialer
    * @param {(event: import("./frames.js").ServerEvent) => void} options.onEvent
    * @param {() => void} options.onChange the connection is a new one, or was lost
@@ -85,6 +86,9 @@ export class Cluster {
     this.onEvent = onEvent;
     this.onChange = onChange;
     this.closing = sharedController();
+    this.credential = new Credential(accessKey, clock, this.closing.signal);
+    /** Ends the wait for a new token when the connection is no longer the current one. */
+    this.refreshing = new AbortController();
     this.turn = Math.floor(random() * endpoints.length);
     /** @type {Map<number, string>} */
     this.nodes = new Map();
@@ -140,6 +144,7 @@ export class Cluster {
   /** @param {string} why */
   close(why) {
     this.closing.abort();
+    this.refreshing.abort();
     for (const connection of [...this.open]) connection.close(why);
   }
 
@@ -282,7 +287,14 @@ export class Cluster {
     /** @type {Unauthenticated | undefined} */
     let rejection;
     let failed = 0;
+    const { credential } = this;
     while (!this.closed) {
+      if (credential.isStale && !(await credential.update())) {
+        this.trouble = credential.trouble;
+        await this.clock.sleep(this.pauses.next(), this.closing.signal);
+        continue;
+      }
+      if (this.closed) break;
       const addresses = [...new Set([...this.endpoints, ...this.nodes.values()])];
       this.turn = (this.turn + 1) % addresses.length;
       const dialed = await this.#dial(addresses[this.turn]);
@@ -306,8 +318,11 @@ export class Cluster {
     rejecting.abort(error);
   }
 
-  /** @param {string} address @returns {Promise<Connection | Unauthenticated | undefined>} */
-  async #dial(address) {
+  /**
+   * @param {string} address @param {string | null} accessKey
+   * @returns {Promise<Connection | Unauthenticated | undefined>}
+   */
+  async #dial(address, accessKey = this.credential.key) {
     const listener = {
       onEvent: this.onEvent,
       onLeader: (/** @type {number} */ leaderId, /** @type {Connection} */ from) =>
@@ -329,13 +344,17 @@ export class Cluster {
     }
     this.open.add(connection);
     try {
-      const { pinned, accessKey, name } = this;
+      const { pinned, name } = this;
       await connection.hello({ clusterId: pinned.clusterId, accessKey, name, ms: ANSWER_MS });
+      this.credential.accepted(accessKey, connection.lifetime);
       return this.closed ? undefined : connection;
     } catch (error) {
       if (!(error instanceof RaftlockError)) throw error;
       this.trouble = error.message;
-      return error instanceof Unauthenticated ? error : undefined;
+      if (!(error instanceof Unauthenticated) || this.credential.rejected(accessKey))
+        return undefined;
+      const { trouble } = this.credential;
+      return trouble ? new Unauthenticated(`${error.message}; ${trouble}`) : error;
     }
   }
 
@@ -347,8 +366,27 @@ export class Cluster {
     this.current = connection;
     this.usedAt = this.clock.now();
     if (before) this.#retire(before);
+    this.refreshing.abort();
+    if (this.credential.canBeRefreshed) this.#refresh(connection);
     this.onChange();
     return connection;
+  }
+
+  /**
+   * Replace a connection before its token expires, but only with one that the node has accepted.
+   *
+   * @param {Connection} old
+   */
+  async #refresh(old) {
+    this.refreshing = new AbortController();
+    const { signal } = this.refreshing;
+    for (let key; (key = await this.credential.successor(signal));) {
+      const dialed = await this.#dial(old.address, key);
+      if (!(dialed instanceof Connection)) continue;
+      if (signal.aborted) dialed.close("switched to another node");
+      else this.#use(dialed);
+      return;
+    }
   }
 
   /**
@@ -374,6 +412,7 @@ export class Cluster {
     if (now >= this.usedAt + MOVE_MS_MIN) this.pauses = new Backoff(this.random);
     else this.dialAt = now + this.pauses.next();
     this.current = undefined;
+    this.refreshing.abort();
     if (!this.closed) this.onChange();
   }
 

@@ -36,6 +36,8 @@ export class Connection {
     this.nodes = [];
     this.requestsMax = Limits.REQUESTS_PER_CONNECTION_MAX;
     this.slotsMax = Limits.SLOTS_MAX;
+    /** How long the node will accept the token of its HELLO, in milliseconds. */
+    this.lifetime = Number.POSITIVE_INFINITY;
     /** Why it ended, for people. */
     this.why = "";
     /**
@@ -73,6 +75,7 @@ export class Connection {
       this.nodes = answer.nodes;
       this.requestsMax = answer.bounds?.requests_max ?? this.requestsMax;
       this.slotsMax = answer.bounds?.slots_max ?? this.slotsMax;
+      this.lifetime = answer.bounds?.token_expires_in_ms ?? this.lifetime;
       return;
     }
     if (answer?.status === Status.UNSUPPORTED_VERSION) {

@@ -2,8 +2,8 @@
 
 import fs from "node:fs";
 import os from "node:os";
+import { checkedKey, keyFile } from "./credential.js";
 import { BadRequest } from "./errors.js";
-import { Limits } from "./protocol.js";
 
 /** @type {Record<string, number>} */
 const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 };
@@ -19,16 +19,20 @@ const TIMEOUT_MS_MAX = 600_000;
  * @throws {BadRequest} with the name of the variable
  */
 export function withEnvironment(given) {
-  const { timeout = timeoutOf(), tls = tlsOf(), accessKey = keyOf() } = given;
+  const { timeout = timeoutOf(), tls = tlsOf() } = given;
+  const { accessKey = given.accessKeyFile === undefined ? keyOf() : undefined } = given;
   return { ...given, timeout, tls, accessKey };
 }
 
 /** An empty variable counts as unset. @param {string} name */
 const variable = (name) => process.env[name]?.trim() || undefined;
 
+/** @param {string} name */
+const pathOf = (name) => variable(name)?.replace(/^~(?=$|\/)/, () => os.homedir());
+
 /** The contents of the file that a variable names. @param {string} name */
 function fileOf(name) {
-  const path = variable(name)?.replace(/^~(?=$|\/)/, () => os.homedir());
+  const path = pathOf(name);
   try {
     return path === undefined ? undefined : fs.readFileSync(path, "utf8");
   } catch (error) {
@@ -68,10 +72,8 @@ function tlsOf() {
 }
 
 function keyOf() {
-  const inFile = fileOf("RAFTLOCK_ACCESS_KEY_FILE");
-  const key = inFile?.trim() ?? variable("RAFTLOCK_ACCESS_KEY");
-  if (key === undefined || (key !== "" && Buffer.byteLength(key) <= Limits.AUTH_SIZE_MAX))
-    return key;
-  const name = inFile === undefined ? "RAFTLOCK_ACCESS_KEY" : "RAFTLOCK_ACCESS_KEY_FILE";
-  throw new BadRequest(name, `an API key is 1 to ${Limits.AUTH_SIZE_MAX} bytes`);
+  const path = pathOf("RAFTLOCK_ACCESS_KEY_FILE");
+  if (path !== undefined) return keyFile(path, "RAFTLOCK_ACCESS_KEY_FILE");
+  const key = variable("RAFTLOCK_ACCESS_KEY");
+  return key === undefined ? undefined : checkedKey(key, "RAFTLOCK_ACCESS_KEY");
 }

@@ -121,5 +121,5 @@ export class QuotaExceeded extends RaftlockError {}
 /** The caller is not allowed to make this request. */
 export class Forbidden extends RaftlockError {}
 
-/** The nodes rejected the API key, or the request needs one and none was given. */
+/** The nodes rejected the API key or JWT, or the request needs one and none was given. */
 export class Unauthenticated extends Forbidden {}

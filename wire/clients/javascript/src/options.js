@@ -11,6 +11,7 @@ export const CLIENT_OPTIONS = [
   "timeout",
   "clusterId",
   "accessKey",
+  "accessKeyFile",
   "clock",
   "random",
   "tls",
@@ -83,11 +84,6 @@ export function endpointList(endpoints) {
   const split = (/** @type {string} */ each) =>
     typeof each === "string" ? (each.match(/[^\s,]+/g) ?? []) : [each];
   return [...new Set([given].flat().flatMap(split))];
-}
-
-/** An access key without what a file adds around it: a line end, a byte order mark. @param {string} [key] */
-export function accessKeyOf(key) {
-  return typeof key === "string" ? key.trim() : (key ?? null);
 }
 
 /** A token as a number: database drivers return a BIGINT column as a bigint. @param {number | bigint} token */

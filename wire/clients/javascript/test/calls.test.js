@@ -75,7 +75,7 @@ ruled("a wrong value is called as its caller called it", async ({ node, client }
     "timeout: must be 0 to 600000 milliseconds, not soon": () => new Client({ timeout: "soon" }),
     'owner: "" is not a string of 1 to 256 UTF-8 bytes': () => new Client({ owner: "" }),
     // Never the key itself, which would stand in a log.
-    "accessKey: the key is not a string of 1 to 4096 UTF-8 bytes": () =>
+    "accessKey: the key is not a string of 1 to 8192 UTF-8 bytes": () =>
       new Client({ accessKey: Buffer.from("raftlock_secret") }),
     "endpoints: must be a string or an array of host:port, not 5": () =>
       new Client({ endpoints: 5 }),

@@ -21,7 +21,7 @@ function fromEnv(variables, options) {
   return Client.fromEnv(options);
 }
 
-test("a key file wins over a key, and an option over both", () => {
+test("a key file wins over a key, and an option over both", async () => {
   const variables = { ENDPOINTS: "a:1, b:2", ACCESS_KEY: " plain\n", TLS_CA: " " };
   const filed = { ...variables, ACCESS_KEY_FILE: "~/key" };
   const clients = [
@@ -32,7 +32,9 @@ test("a key file wins over a key, and an option over both", () => {
   ];
 
   assert.deepEqual(
-    clients.map(({ cluster }) => cluster.accessKey),
+    await Promise.all(
+      clients.map(({ cluster: { accessKey } }) => (accessKey?.call ? accessKey() : accessKey)),
+    ),
     ["plain", "filed", "own", null],
   );
   assert.deepEqual(clients[0].cluster.endpoints, ["a:1", "b:2"]);

@@ -25,9 +25,13 @@ export type ClientOptions = {
      */
     clusterId?: string | undefined;
     /**
-     * The API key, if the nodes have an access file.
+     * The API key or JWT, if the nodes have an access file, or a function that returns one. The function is called again before a JWT expires.
      */
-    accessKey?: string | undefined;
+    accessKey?: string | (() => string | Promise<string>) | undefined;
+    /**
+     * A file that holds the API key or JWT, in place of `accessKey`. It is read again before a JWT expires.
+     */
+    accessKeyFile?: string | URL | undefined;
     /**
      * Enables TLS. Pass the PEM contents of `ca`, and of `cert` and `key` for mTLS.
      */
@@ -223,7 +227,7 @@ export declare class Client {
      * @throws {import("./errors.js").Deadlock} The wait could never end, because of the locks of enclosing `withLock` blocks.
      * @throws {Unavailable} No node responded in time. The acquire had no effect.
      * @throws {OutcomeUnknown} It is unknown whether the lock was granted. The client keeps cancelling the acquire in the background.
-     * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key.
+     * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key or JWT.
      * @throws {ClientClosed} The client was closed before or during the call.
      */
     acquire(names: Names, options?: AcquireOptions): Promise<Lock>;

@@ -118,6 +118,6 @@ export declare class QuotaExceeded extends RaftlockError {
 /** The caller is not allowed to make this request. */
 export declare class Forbidden extends RaftlockError {
 }
-/** The nodes rejected the API key, or the request needs one and none was given. */
+/** The nodes rejected the API key or JWT, or the request needs one and none was given. */
 export declare class Unauthenticated extends Forbidden {
 }

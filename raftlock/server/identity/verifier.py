@@ -1,0 +1,192 @@
+"""Decides whose a JWT is, or why it is refused. No message quotes any part of a token."""
+
+import hashlib
+import math
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+import jwt
+
+from raftlock.replica.admission.principals import Issuer
+from raftlock.server.identity.jwks import ALGORITHMS
+from raftlock.server.identity.key_ring import Key, KeyRing
+from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
+
+CACHED_MAX = 65_536
+"""Verified tokens that are remembered, at about 350 bytes each."""
+CLOCK_SKEW_S = 30
+"""How far ahead of this node's clock `nbf` may be. `exp` gets no such allowance."""
+KEYS_TRIED_MAX = 8
+"""For a token that does not name its key."""
+
+
+class Verified(NamedTuple):
+    """A valid token."""
+
+    principal: str
+    expires_s: float
+    """Unix time."""
+    key: Key
+
+    def holds(self, now_s: float) -> bool:
+        """Return whether it is still valid."""
+        return now_s < self.expires_s and self.key.trusted
+
+
+class Refusal(NamedTuple):
+    """An invalid token."""
+
+    reason: str
+    """A label of `raftlock_client_connections_refused_total`."""
+    why: str
+
+
+class KeyAwaited(NamedTuple):
+    """A token whose key is unknown, and may come with the next load of its issuer's keys."""
+
+    ring: KeyRing
+
+
+EXPIRED = Refusal("token_expired", "the token has expired")
+_MALFORMED = Refusal(
+    "token_malformed", "the credential is neither a known API key nor a well-formed JWT"
+)
+_UNSIGNED = Refusal("token_unsigned", "the token is not signed")
+_ALGORITHM = Refusal(
+    "token_algorithm", f"the token's algorithm is not one of {', '.join(ALGORITHMS)}"
+)
+_ISSUER = Refusal("token_issuer", "the token's issuer (iss) is not in the access file")
+_UNKNOWN_KEY = Refusal("token_key", "the token's key ID (kid) is not in its issuer's JWKS")
+_SIGNATURE = Refusal("token_signature", "the token's signature is invalid")
+_EARLY = Refusal("token_not_yet_valid", "the token is not valid yet (nbf); check the clocks")
+_NO_EXPIRY = Refusal("token_claim", "the token has no valid expiry time (exp)")
+
+
+class Verifier:
+    """The issuers that a node trusts, and the tokens that it has verified lately."""
+
+    def __init__(self, *, clock: Callable[[], float], keys_loaded: Callable[[], None]) -> None:
+        self._clock = clock
+        self._keys_loaded = keys_loaded
+        self.rings: dict[str, KeyRing] = {}
+        """By the value of `iss`."""
+        self._cache: OrderedDict[bytes, Verified] = OrderedDict()
+
+    def trust(self, issuers: Sequence[Issuer]) -> None:
+        """Replace the issuers. Tokens of one that was changed or removed are no longer `Verified`."""
+        earlier, self.rings = self.rings, {}
+        for issuer in issuers:
+            old = earlier.get(issuer.issuer)
+            if old is not None and old.issuer == issuer:
+                ring = earlier.pop(issuer.issuer)
+            else:
+                ring = KeyRing(issuer, clock=self._clock, loaded=self._keys_loaded)
+                if old is not None:
+                    ring.inherit(old)
+            self.rings[issuer.issuer] = ring
+        for ring in earlier.values():
+            ring.close()
+
+    def cached(self, token: str) -> Verified | None:
+        """Return the result of an earlier verification, if that still holds."""
+        digest = _digest(token)
+        found = self._cache.pop(digest, None)
+        if found is None or not found.holds(time.time()):
+            return None
+        self._cache[digest] = found
+        return found
+
+    def verify(self, token: str) -> Verified | Refusal | KeyAwaited:
+        """Check a token's signature and claims."""
+        try:
+            verdict = self._verify(token)
+        except jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError:
+            return _MALFORMED
+        if isinstance(verdict, Verified):
+            self._cache[_digest(token)] = verdict
+            if len(self._cache) > CACHED_MAX:
+                self._cache.popitem(last=False)
+        return verdict
+
+    def _verify(self, token: str) -> Verified | Refusal | KeyAwaited:
+        # What is not verified yet only selects the key, among those of the access file's issuers.
+        claimed = jwt.decode_complete(token, options={"verify_signature": False})
+        algorithm, key_id = claimed["header"].get("alg"), claimed["header"].get("kid")
+        if not claimed["signature"] or str(algorithm).lower() == "none":
+            return _UNSIGNED
+        if algorithm not in ALGORITHMS:
+            return _ALGORITHM
+        ring = self.rings.get(claimed["payload"].get("iss"))
+        if ring is None:
+            return _ISSUER
+        keys = ring.keys_for(key_id)
+        if not keys:
+            return KeyAwaited(ring) if ring.ask_for(key_id) else _UNKNOWN_KEY
+        for key in keys[:KEYS_TRIED_MAX]:
+            verdict = _checked(token, key, ring.issuer)
+            if verdict is not _SIGNATURE:
+                return verdict
+        if key_id is None:
+            # Without key IDs, this is the only sign of a rotation.
+            ring.ask_for(None)
+        return _SIGNATURE
+
+
+def _digest(token: str) -> bytes:
+    return hashlib.sha256(token.encode()).digest()
+
+
+def _checked(token: str, key: Key, issuer: Issuer) -> Verified | Refusal:
+    try:
+        claims = jwt.decode(
+            token,
+            key.jwk,
+            algorithms=ALGORITHMS,
+            issuer=issuer.issuer,
+            audience=issuer.audience,
+            leeway=CLOCK_SKEW_S,
+            options={
+                "require": ["exp"],
+                "verify_iat": False,
+                "verify_sub": False,
+                "verify_jti": False,
+            },
+        )
+    except jwt.InvalidSignatureError, jwt.InvalidAlgorithmError:
+        return _SIGNATURE
+    except jwt.ExpiredSignatureError:
+        return EXPIRED
+    except jwt.ImmatureSignatureError:
+        return _EARLY
+    except (jwt.InvalidAudienceError, jwt.MissingRequiredClaimError) as error:
+        if getattr(error, "claim", "") == "exp":
+            return _NO_EXPIRY
+        wanted = " or ".join(issuer.audience)
+        return Refusal("token_audience", f"the token's audience (aud) is not {wanted}")
+    expires_s = claims["exp"]
+    if type(expires_s) not in (int, float) or not math.isfinite(expires_s):
+        return _NO_EXPIRY
+    if expires_s <= time.time():
+        return EXPIRED
+    principal = _principal_of(claims, issuer)
+    return principal if isinstance(principal, Refusal) else Verified(principal, expires_s, key)
+
+
+def _principal_of(claims: dict[str, Any], issuer: Issuer) -> str | Refusal:
+    subject = claims.get(issuer.claim)
+    if type(subject) is int:
+        subject = str(subject)
+    size_max = PRINCIPAL_SIZE_MAX - len(issuer.prefix)
+    if not (
+        isinstance(subject, str)
+        and subject.isprintable()
+        and 1 <= len(subject.encode()) <= size_max
+    ):
+        why = f"the token's {issuer.claim} claim must be printable text of 1 to {size_max} bytes"
+        return Refusal("token_claim", why)
+    # Some issuers let their users enter any address.
+    if issuer.claim == "email" and claims.get("email_verified", True) not in (True, "true"):
+        return Refusal("token_claim", "the token's email address is not verified")
+    return issuer.prefix + subject
