@@ -1,0 +1,93 @@
+"""The real HAProxy, run on deploy/haproxy.cfg with only its addresses replaced."""
+
+import json
+import re
+import shutil
+import socket
+import ssl
+import subprocess
+from http.client import HTTPSConnection
+from pathlib import Path
+
+from bench.harness.process import DIE_WITH_PARENT, program
+from raftlock.transport.tls import calling
+from tests.e2e.conftest import Cluster, free_ports
+from tests.e2e.node import wait_until
+from tests.pem import Signer
+from tests.tools import unavailable
+
+SHIPPED = (Path(__file__).parents[2] / "deploy" / "haproxy.cfg").read_text()
+HOST = "127.0.0.1"
+"""The address that HAProxy connects from. Callers use other loopback addresses."""
+
+
+class Http:
+    """A persistent HTTPS connection, which retries nothing."""
+
+    def __init__(self, port: int, tls: ssl.SSLContext, source: str = "127.0.0.7") -> None:
+        self.connection = HTTPSConnection(
+            HOST, port, context=tls, source_address=(source, 0), timeout=60
+        )
+
+    def send(self, operation: str, headers=None, **body) -> None:
+        headers = {"Content-Type": "application/json", **(headers or {})}
+        self.connection.request("POST", f"/api/v1/locks/{operation}", json.dumps(body), headers)
+
+    def receive(self):
+        response = self.connection.getresponse()
+        text = response.read()
+        return response.status, json.loads(text) if text.startswith(b"{") else text
+
+    def post(self, operation: str, headers=None, **body):
+        self.send(operation, headers, **body)
+        return self.receive()
+
+    def close(self) -> None:
+        self.connection.close()
+
+
+class HaProxy:
+    """One HAProxy in front of a cluster. As a context manager, it runs for the block."""
+
+    def __init__(self, cluster: Cluster, signer: Signer, config: str = SHIPPED) -> None:
+        self.client_port, self.http_port = free_ports(2)
+        self.endpoint = f"{HOST}:{self.client_port}"
+        self.tls = calling(signer.ca)
+        self._folder = cluster.folder / f"haproxy-{self.http_port}"
+        self._folder.mkdir()
+        shutil.copy(signer.ca, self._folder / "ca.pem")
+        pems = signer.sign("haproxy", HOST)
+        (self._folder / "haproxy.pem").write_text("".join(Path(pem).read_text() for pem in pems))
+        addresses = {" :7401": f" {self.endpoint}", " :7421": f" {HOST}:{self.http_port}"}
+        for i in cluster.ids:
+            addresses[f" 10.0.0.{i}:7401"] = f" {cluster.endpoint(i)}"
+            addresses[f" 10.0.0.{i}:7421"] = f" {cluster.http(i).removeprefix('http://')}"
+        config = re.sub(r" [0-9.]*:74\d1\b", lambda found: addresses[found[0]], config)
+        (self._folder / "haproxy.cfg").write_text(config)
+
+    def __enter__(self):
+        haproxy = program("haproxy") or unavailable("haproxy is not installed")
+        with (self._folder / "log").open("wb") as log:
+            command = [*DIE_WITH_PARENT, haproxy, "-db", "-f", str(self._folder / "haproxy.cfg")]
+            self._process = subprocess.Popen(command, stdout=log, stderr=log)
+        wait_until(self._listens)
+        return self
+
+    def __exit__(self, *_) -> None:
+        self._process.kill()
+        self._process.wait()
+
+    def _listens(self) -> bool:
+        assert self._process.poll() is None, self.log()
+        with socket.socket() as sock:
+            return sock.connect_ex((HOST, self.http_port)) == 0
+
+    def log(self) -> str:
+        return (self._folder / "log").read_text()
+
+    def is_up(self, node_id: int) -> bool:
+        """Return whether a node is in rotation."""
+        return re.findall(rf"http/node{node_id} is (UP|DOWN)", self.log())[-1:] != ["DOWN"]
+
+    def http(self, source: str = "127.0.0.7") -> Http:
+        return Http(self.http_port, self.tls, source)
