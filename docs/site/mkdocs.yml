@@ -82,6 +82,7 @@ nav:
       - Security: security.md
       - Identity with JWTs: identity.md
       - Monitoring: monitoring.md
+      - Web page: web.md
       - Audit log: audit.md
       - Performance: performance.md
   - Reference:

@@ -138,6 +138,7 @@ class Replica:
             raft=raft,
             leadership=self.leadership,
             effects=self._effects,
+            activity=() if counters is None else counters.activity,
         )
         applied_index = applied.index if applied is not None else Index(0)
         journal = Journal(applied_index)

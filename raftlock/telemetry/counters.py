@@ -4,11 +4,13 @@ They read no clock, so the simulator runs them as production does. The hot path 
 per log entry.
 """
 
+from collections import deque
 from collections.abc import Sequence
 
 from raftlock.telemetry.histogram import COUNT, DURATION_US, SIZE, Histogram
-from raftlock_wire.answers import Answer, Overloaded
+from raftlock_wire.answers import Answer, Overloaded, Period
 from raftlock_wire.keys import KeyWatchEnd
+from raftlock_wire.limits import ACTIVITY_PERIODS_MAX
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
@@ -64,6 +66,8 @@ class Counters:
         self.log_requests = Histogram(DURATION_US)
         self.rounds = Histogram(DURATION_US)
         self.entries_applied = 0
+        self.activity: deque[Period] = deque(maxlen=ACTIVITY_PERIODS_MAX)
+        """The latest periods of this leadership. The web page's sampler fills it."""
         self.answered_since: list[int] = []
         """For each batch answered in this turn, when its first request arrived."""
         self._batch_since_us: int | None = None

@@ -31,6 +31,22 @@ class Histogram:
         self.count += 1
         self.total += value
 
+    def since(self, earlier_counts: Sequence[int]) -> Histogram:
+        """Return the observations since `counts` was copied, without their sum."""
+        recent = Histogram(self.bounds)
+        recent.counts = [now - then for now, then in zip(self.counts, earlier_counts, strict=True)]
+        recent.count = sum(recent.counts)
+        return recent
+
+    def quantile(self, share: float) -> int | None:
+        """Estimate a quantile as Prometheus does, linearly within its bucket. None if it is empty."""
+        rank, low = share * self.count, 0
+        for high, count in zip(self.bounds, self.counts, strict=False):
+            if count and rank <= count:
+                return round(low + (high - low) * rank / count)
+            rank, low = rank - count, high
+        return low if self.count else None
+
     def cumulative(self, unit: float) -> list[tuple[str, float]]:
         """Return Prometheus buckets: (bound times `unit`, cumulative count), ending with +Inf."""
         found: list[tuple[str, float]] = []

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from http.client import HTTPConnection
 from typing import BinaryIO
 
 import pytest
@@ -135,6 +136,25 @@ def test_a_stranger_leaves_no_cycle(
 ) -> None:
     """One that says nothing, one with what is no frame, and one that announces too much."""
     assert left_by(telling, 1, lambda: call(telling, port(telling, 1), [sent])) == {}
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/", "/web/page.js"]
+    + [
+        f"/web/view?{query}"
+        for query in ("", "view=locks", "view=sign-in", f"lock={HELD}", "lock=")
+    ],
+)
+def test_the_web_page_leaves_no_cycle(telling: Cluster, path: str) -> None:
+    """An open page is rendered every two seconds, perhaps for weeks."""
+
+    def refresh() -> None:
+        with contextlib.closing(HTTPConnection(telling.http(1).removeprefix("http://"))) as http:
+            http.request("GET", path, headers={"X-Raftlock-Page": "1"})
+            assert http.getresponse().status == (400 if path.endswith("=") else 200)
+
+    assert left_by(telling, 1, refresh) == {}
 
 
 def test_a_client_leaves_no_cycle(telling: Cluster) -> None:

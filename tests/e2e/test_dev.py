@@ -134,4 +134,6 @@ def test_tls_flags_after_the_command_reach_the_nodes(tmp_path: Path) -> None:
     port = base_port()
 
     with dev(tmp_path / "data", port, *flags) as process:
-        assert f"http: https://127.0.0.1:{port + 20}" in lines_until(process, "cluster ready")
+        lines = lines_until(process, "cluster ready")
+        assert f"http: https://127.0.0.1:{port + 20}" in lines
+        assert f"web page: https://127.0.0.1:{port + 20}/" in lines

@@ -412,6 +412,23 @@ class MemberList(Answer, kw_only=True):
     members: Sequence[MemberInfo]
 
 
+class Period(Record, kw_only=True):
+    """What a leader did in ACTIVITY_PERIOD_S seconds."""
+
+    renewals: int
+    refusals: int
+    """Acquires that were answered HELD."""
+    expiries: int
+    p50_us: int | None
+    """The median duration of logged requests. None if there were none."""
+    p99_us: int | None
+
+
+class MembersAndActivity(MemberList, kw_only=True):
+    activity: Sequence[Period]
+    """Consecutive periods, the latest last."""
+
+
 # Events
 
 

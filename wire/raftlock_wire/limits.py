@@ -67,6 +67,9 @@ NODE_ID_MAX = 65_535
 INCARNATION_SIZE_MAX = 64
 ADDRESS_SIZE_MAX = 261
 """A name of 253 bytes, a colon and a port; an IPv6 address in brackets is shorter."""
+ACTIVITY_PERIOD_S = 10
+ACTIVITY_PERIODS_MAX = 90
+"""Periods of the leader's activity in an answer to MEMBERS."""
 MEMBERS_MAX = 32
 """Members, including learners. Each gets every entry, and is listed in every hello."""
 REMOVED_KEPT_MAX = 64

@@ -57,6 +57,12 @@ class HostCheck:
             return True
         return _is_allowed(host_header, self._patterns)
 
+    def allows_change_from_page(self, host_header: str, *, has_key: bool) -> bool:
+        """Return whether a browser may change a lock. `http_hosts = "*"` lets any site read, but never this."""
+        if self._tls or (has_key and self._checks_keys):
+            return True
+        return _is_allowed(host_header, self._patterns - {"*"})
+
 
 @lru_cache(maxsize=HOSTS_REMEMBERED)
 def _is_allowed(host_header: str, patterns: frozenset[str]) -> bool:

@@ -134,8 +134,11 @@ def _resource_of(request: web.BaseRequest) -> str:
     return queries.resource_in_path(request.rel_url.raw_path.split("/", PREFIX.count("/") + 1)[-1])
 
 
-async def read(request: web.BaseRequest) -> dict[str, Any]:
-    """Read a body within the time and size limits. Requiring JSON keeps web pages from posting across origins."""
+async def read(request: web.BaseRequest, *, own_page: bool = False) -> dict[str, Any]:
+    """Read a body within the time and size limits. Requiring JSON keeps web pages from posting across origins.
+
+    `own_page` says that the request is known to come from the node's own web page.
+    """
     if request.content_type != "application/json":
         raise Problem(
             "unsupported-media-type",
@@ -143,7 +146,7 @@ async def read(request: web.BaseRequest) -> dict[str, Any]:
             field="Content-Type",
             allowed="application/json",
         )
-    if "Origin" in request.headers:
+    if "Origin" in request.headers and not own_page:
         # After DNS rebinding a page can send JSON here, because the browser considers it the same origin.
         raise Problem(
             "forbidden",

@@ -9,6 +9,7 @@ from raftlock.gateways.http.hosts import HostSettings
 from raftlock.gateways.ports import LocalNode, Priority
 from raftlock.replica.replica import Replica
 from raftlock.telemetry.exposition import Samples
+from raftlock.telemetry.histogram import Histogram
 from raftlock.transport.hosts import Networks
 
 
@@ -38,6 +39,12 @@ class ConnectionBudget(ConnectionLimit, Protocol):
         """Return the number of requests in progress at which those of this priority are refused."""
 
 
+class DiskTimes(Protocol):
+    """The measurements of the node's disk."""
+
+    syncs: Histogram
+
+
 class HttpHost(LocalNode, Protocol):
     """The node as the HTTP gateway sees it."""
 
@@ -56,6 +63,10 @@ class HttpHost(LocalNode, Protocol):
     @property
     def replica(self) -> Replica | None:
         """Return the replica, or None while the node has no cluster."""
+
+    @property
+    def runner(self) -> DiskTimes | None:
+        """Return what times the disk, or None while the node has no cluster."""
 
     @property
     def stopping(self) -> bool:

@@ -34,6 +34,7 @@ from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.local.model import Caller
 from raftlock.gateways.ports import Priority
+from raftlock.gateways.web.handlers import PageHandlers
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
@@ -80,6 +81,8 @@ class HttpServer:
         WatchHandler(self._client).add_to(self._routes)
         RecordsHandler(self._client, self._oldest_record).add_to(self._routes)
         NodeHandlers(node, exposition).add_to(self._routes)
+        self._page = PageHandlers(node, self._client)
+        self._page.add_to(self._routes)
         # A disconnect cancels the handler, which is how a waiting acquire is withdrawn and a watch is closed.
         self._runner = web.ServerRunner(
             web.Server(self._serve, handler_cancellation=True), shutdown_timeout=STOP_TIMEOUT_S
@@ -96,6 +99,7 @@ class HttpServer:
     async def start(self) -> None:
         """Start listening, or raise OSError."""
         await self._runner.setup()
+        self._page.start()
         server = self._runner.server
         assert server is not None
         bad_http = partial(self._node.count_http_refusal, "bad_http")
@@ -129,6 +133,7 @@ class HttpServer:
         """Stop listening, and cancel the requests in progress."""
         if self._close_port is not None:
             self._close_port()
+        self._page.stop()
         await self._runner.cleanup()
         await self._client.stop()
 

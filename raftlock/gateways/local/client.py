@@ -37,6 +37,7 @@ from raftlock.gateways.local.model import (
     ListRequest,
     LockInfo,
     LockPage,
+    Members,
     MetadataRequest,
     ReleaseResult,
     WatchRequest,
@@ -290,14 +291,16 @@ class LocalClient:
             raise
         return watch
 
-    async def list_locks(self, request: ListRequest, caller: Caller) -> LockPage:
+    async def list_locks(
+        self, request: ListRequest, caller: Caller, *, patience_s: float = ANSWER_TIMEOUT_S
+    ) -> LockPage:
         """Return a page of locks.
 
-        Empty pages, which a node returns while it builds its index, are skipped for a while: a caller that reads only the
-        first page would conclude that there are no locks.
+        Empty pages, which a node returns while it builds its index, are skipped for `patience_s`: a caller that reads only
+        the first page would conclude that there are no locks.
         """
         by, what, cursor, limit, stale = request
-        until_s = self.clock() + ANSWER_TIMEOUT_S
+        until_s = self.clock() + patience_s
         while True:
             reply = await self._call(
                 caller, Priority.ORDINARY, Op.LIST, int(by), what, cursor, limit, stale
@@ -327,6 +330,27 @@ class LocalClient:
             complete=page.complete,
             records=page.rows,
         )
+
+    async def members(self, caller: Caller, *, within_s: float) -> Members:
+        """Return the members, once a majority has confirmed the leader."""
+        with self._connected(caller, Priority.ORDINARY) as (connection, _):
+            reply = await connection.call(Op.MEMBERS, until_s=self.clock() + within_s)
+        reply.expect(Status.OK)
+        listed: Any = reply.read(answers.MemberList)
+        activity: Any = ()
+        if len(reply.array) >= len(answers.MembersAndActivity.__struct_fields__):
+            activity = reply.read(answers.MembersAndActivity).activity
+        return Members(
+            [answers.MemberInfo.from_array(member) for member in listed.members],
+            [answers.Period.from_array(period) for period in activity],
+        )
+
+    async def authenticate[T](self, caller: Caller, inspect: Callable[[int], T]) -> T:
+        """Have the node check the caller's credentials, and return `inspect` of the ID of the accepted connection."""
+        with self._connected(caller, Priority.ORDINARY) as (connection, until_s):
+            reply = await connection.call(Op.NODE_STATUS, until_s=until_s)
+            reply.expect(Status.OK)
+            return inspect(connection.tag)
 
     # Connections
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
-from raftlock_wire.answers import Record
+from raftlock_wire.answers import MemberInfo, Period, Record
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Cursor
@@ -301,6 +301,14 @@ class ForceReleaseResult(NamedTuple):
     """The token that was targeted, or 0 if none was given and the lock was free."""
     ended: bool
     """Whether that token held the lock."""
+
+
+class Members(NamedTuple):
+    """The cluster as its leader sees it."""
+
+    members: list[MemberInfo]
+    activity: list[Period]
+    """Empty if the leader has not measured any."""
 
 
 class AuditPage(NamedTuple):

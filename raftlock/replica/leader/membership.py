@@ -1,8 +1,9 @@
 """Requests that list or change the members or the leader, and the rules for refusing a change (Raft thesis, 4)."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft, Role
 from raftlock.replica.admission.classify import overloaded
@@ -17,7 +18,9 @@ from raftlock_wire.answers import (
     Answer,
     MemberInfo,
     MemberList,
+    MembersAndActivity,
     NoQuorum,
+    Period,
     Refused,
     Successor,
     Unknown,
@@ -175,6 +178,7 @@ class Members:
         leadership: Leadership,
         handover: Handover,
         effects: Effects,
+        activity: Sequence[Period],
     ) -> None:
         self._node_id = node_id
         self._incarnation = incarnation
@@ -184,6 +188,7 @@ class Members:
         self._leadership = leadership
         self._handover = handover
         self._effects = effects
+        self._activity = activity
         self._pending: Read | None = None
         """The request whose change is in the log, at `_pending_index`."""
         self._pending_index = Index(0)
@@ -227,9 +232,12 @@ class Members:
                 )
             )
         settled = raft.membership_settled
-        return MemberList(
+        listed = MemberList(
             id=request_id, cluster_id=self._cluster_id, settled=settled, members=shown
         )
+        if not self._activity:
+            return listed
+        return MembersAndActivity(**asdict(listed), activity=[*self._activity])
 
     def _change(
         self, read: Read, request: MemberRequest, *, stamp_us: int, wall_us: int

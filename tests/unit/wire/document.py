@@ -53,8 +53,10 @@ class Answer(NamedTuple):
     names: tuple[str, ...]
 
     def names_of(self, count: int) -> tuple[str, ...]:
-        """Return the names for a message with so many elements. A last `forcing` is optional."""
-        return self.names[:-1] if self.names[count:] == ("forcing",) else self.names
+        """Return the names for a message with so many elements. A last `forcing` or `activity` is optional."""
+        return (
+            self.names[:-1] if self.names[count:] in [("forcing",), ("activity",)] else self.names
+        )
 
 
 class Request(NamedTuple):

@@ -67,6 +67,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.NamedValues, Op.IDENTIFY_NODE, "OK"),
     (answers.MemberList, Op.MEMBERS, "OK"),
     (answers.Successor, Op.TRANSFER_LEADER, "OK"),
+    (answers.MembersAndActivity, Op.MEMBERS, "OK"),
     (answers.RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, "OK"),
     (answers.BackupPage, Op.BACKUP, "OK"),
     (answers.ForcedOut, Op.RELEASE, "NOT_HELD"),
@@ -191,6 +192,7 @@ def test_lock_info_has_the_fields_of_its_table() -> None:
 def test_a_member_has_the_fields_of_its_table() -> None:
     """It is what MEMBERS returns."""
     assert answers.MemberInfo.__struct_fields__ == tuple(field.name for field in DOCUMENT.member)
+    assert f"`[{', '.join(answers.Period.__struct_fields__)}]`" in document.PATH.read_text()
 
 
 def test_a_goodbye_has_the_fields_of_its_row() -> None:
@@ -212,6 +214,7 @@ def test_every_record_is_compared_with_the_document() -> None:
         answers.ClaimInfo,
         answers.Forcing,
         answers.MemberInfo,
+        answers.Period,
         answers.Goodbye,
     }
 

@@ -379,6 +379,7 @@ class DevCluster:
             etcd = {"etcd": [self.etcd(node_id) for node_id in self._ids]} if self._etcd else {}
             if not self._as_json:
                 self._report("http: " + " ".join(pages))
+                self._report(f"web page: {pages[0]}/")
                 if etcd:
                     self._report("etcd: " + ",".join(etcd["etcd"]))
             text = "cluster ready: " + ",".join(endpoints)

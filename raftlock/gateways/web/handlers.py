@@ -1,0 +1,139 @@
+"""The page's endpoints: its frame, its static files, the current view, and force-release."""
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from http import HTTPStatus
+
+from aiohttp import web
+
+from raftlock.gateways.http import bodies
+from raftlock.gateways.http.fields import up_to
+from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.http.locks import answer, caller_of, read
+from raftlock.gateways.http.ports import HttpHost
+from raftlock.gateways.http.problems import Problem, bad_field, problem_of
+from raftlock.gateways.http.queries import query_of
+from raftlock.gateways.http.routes import GET, POST, Routes
+from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.errors import NotServed, Refused
+from raftlock.gateways.web import safety
+from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
+from raftlock.gateways.web.sampler import Sampler
+from raftlock.gateways.web.views import charts, lock, nodes, search
+from raftlock.gateways.web.views.audit_budget import AuditBudget
+from raftlock.gateways.web.views.contention import Contention
+from raftlock.gateways.web.views.history import Histories
+from raftlock.gateways.web.visit import Visit, begin
+from raftlock_wire.limits import NUMBER_MAX
+
+type View = tuple[str, dict[str, object]]
+"""The name of a template, and its values."""
+
+
+class PageHandlers:
+    """Serves the web page of one node."""
+
+    def __init__(self, node: HttpHost, client: LocalClient) -> None:
+        self._node = node
+        self._client = client
+        self._hosts = HostCheck(node.config)
+        self._sampler = Sampler(node)
+        budget = AuditBudget()
+        self._contention = Contention(budget, self._sampler)
+        self._histories = Histories(budget)
+        self._loading: asyncio.Future[Renderer] | None = None
+
+    def add_to(self, routes: Routes) -> None:
+        """Add the routes."""
+        routes.add(GET, "/", self.frame)
+        routes.add(GET, "/web/view", self.view)
+        routes.add(POST, "/web/force-release", self.force_release)
+        for name in STATIC_TYPES:
+            routes.add(GET, f"/web/{name}", partial(self.static, name))
+
+    def start(self) -> None:
+        """Start sampling for the charts."""
+        self._sampler.start()
+
+    def stop(self) -> None:
+        """Stop sampling."""
+        self._sampler.stop()
+
+    async def frame(self, request: web.BaseRequest) -> web.Response:
+        """GET /: the same for everybody, with nothing about the cluster."""
+        renderer = await self._renderer()
+        on_locks = "lock" in request.query or request.query.get("view") == "locks"
+        return _html(renderer.render("frame", on_locks=on_locks))
+
+    async def static(self, name: str, request: web.BaseRequest) -> web.Response:
+        """GET /web/NAME."""
+        file = (await self._renderer()).static[name]
+        headers = {**safety.HEADERS, "Cache-Control": "no-cache", "ETag": file.etag}
+        if request.headers.get("If-None-Match") == file.etag:
+            return web.Response(status=HTTPStatus.NOT_MODIFIED, headers=headers)
+        return web.Response(body=file.body, headers={**headers, "Content-Type": file.content_type})
+
+    async def view(self, request: web.BaseRequest) -> web.Response:
+        """GET /web/view?…: the contents for the query of the page's own URL."""
+        safety.require_own_page(request)
+        renderer = await self._renderer()
+        visit, status, headers = None, int(HTTPStatus.OK), {}
+        try:
+            visit = await begin(self._node, self._client, caller_of(request))
+            template, values = await self._view(visit, query_of(request.rel_url.raw_query_string))
+        except (Problem, Refused, NotServed) as error:
+            # Only the texts are kept: an exception in a variable of this frame would be in a cycle with it.
+            status, headers, (template, values) = self._failure(error)
+        node_id = self._node.config.node_id
+        return _html(
+            renderer.render(template, node_id=node_id, visit=visit, **values), status, headers
+        )
+
+    async def _view(self, visit: Visit, query: Mapping[str, str]) -> View:
+        await visit.confirm()
+        if visit.must_sign_in or (query.get("view") == "sign-in" and not visit.caller.credentials):
+            return "sign_in", {"refusal": ""}
+        if "lock" in query:
+            return "lock", {"lock": await lock.describe(visit, query, self._histories)}
+        if query.get("view") == "locks":
+            return "search", {"search": await search.find(visit, query)}
+        return "overview", {
+            "contended": await self._contention.top(visit),
+            "health": nodes.health(visit),
+            "charts": charts.charts(self._sampler.samples, visit.cluster),
+        }
+
+    def _failure(self, error: Problem | Refused | NotServed) -> tuple[int, dict[str, str], View]:
+        problem = error if isinstance(error, Problem) else problem_of(error)
+        view: View = "problem", {"kind": problem.kind, "detail": problem.detail}
+        if problem.status == HTTPStatus.UNAUTHORIZED:
+            view = "sign_in", {"refusal": problem.detail}
+        elif self._node.replica is None:
+            view = "problem", {"kind": "no-cluster", "detail": ""}
+        return problem.status, problem.headers(), view
+
+    async def force_release(self, request: web.BaseRequest) -> web.Response:
+        """POST /web/force-release: as in the API, but only of the token that the page showed."""
+        safety.require_own_page(request)
+        host, has_key = request.headers.get("Host", ""), "Authorization" in request.headers
+        if not self._hosts.allows_change_from_page(host, has_key=has_key):
+            raise Problem("forbidden", "add this page's host to the node's http_hosts by name")
+        ending = bodies.ending(await read(request, own_page=True))
+        if ending.token is None:
+            raise bad_field("lockToken", "this field is required", up_to(NUMBER_MAX))
+        _, ended = await self._client.force_release(ending, caller_of(request))
+        return answer({"ended": ended})
+
+    async def _renderer(self) -> Renderer:
+        if self._loading is None:
+            self._loading = asyncio.get_running_loop().run_in_executor(None, Renderer)
+        # A caller that hangs up must not cancel the loading for everybody.
+        return await asyncio.shield(self._loading)
+
+
+def _html(
+    body: bytes, status: int = HTTPStatus.OK, headers: Mapping[str, str] | None = None
+) -> web.Response:
+    every = {**safety.HEADERS, "Content-Type": "text/html; charset=utf-8", **(headers or {})}
+    return web.Response(body=body, status=status, headers=every)

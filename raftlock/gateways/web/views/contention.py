@@ -1,0 +1,152 @@
+"""The most contended locks: the longest queues now, and the names whose acquires were lately refused or queued."""
+
+import asyncio
+import heapq
+import time
+from collections import Counter, OrderedDict, deque
+from itertools import islice
+from typing import NamedTuple
+
+from raftlock.gateways.local.errors import NotServed
+from raftlock.gateways.web.sampler import Sampler
+from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
+from raftlock.gateways.web.visit import Visit
+from raftlock_wire.limits import ACTIVITY_PERIOD_S
+
+SHOWN = 8
+QUEUES_PER_SLICE = 1_000
+QUEUES_READ_MAX = 20_000
+"""Queues that one refresh compares. With more, the page says that it shows a sample."""
+RECENT_S = 60
+READ_EVERY_S = 1.0
+CONFLICTS_KEPT_MAX = 2_000
+PREFIXES_MAX = 4
+"""Of the prefixes that a visitor may read, those whose acquires are counted."""
+READS_PER_REFRESH_MAX = 3
+BACKLOG_READS_MAX = 20
+"""A backlog that would take more reads than this is skipped."""
+TAILS_KEPT_MAX = 16
+FIRST_ENTRIES = 200
+"""How far back a node begins that has not been running for RECENT_S."""
+
+
+class Contended(NamedTuple):
+    """One row."""
+
+    name: str
+    waiters: int
+    conflicts: int
+    """Recent acquires that were refused or had to wait."""
+    owner: str | None
+    """Of the oldest holder. None if the lock is free."""
+    since_us: int
+
+
+class Ranking(NamedTuple):
+    """The most contended locks that a visitor may read."""
+
+    rows: list[Contended]
+    is_sample: bool
+    has_conflicts: bool
+    """False without an audit log."""
+
+
+class _Tail:
+    """Follows the acquires of one prefix in the audit log, and skips what it cannot keep up with."""
+
+    def __init__(self, index: int) -> None:
+        self.place = (index, 0)
+        self.read_s = 0.0
+        self.is_behind = True
+        self.skipped_s = -float(RECENT_S)
+        self.conflicts: deque[tuple[float, str]] = deque(maxlen=CONFLICTS_KEPT_MAX)
+
+
+class Contention:
+    """Ranks locks for all open pages."""
+
+    def __init__(self, budget: AuditBudget, sampler: Sampler) -> None:
+        self._budget = budget
+        self._sampler = sampler
+        self._tails: OrderedDict[str, _Tail] = OrderedDict()
+
+    async def top(self, visit: Visit) -> Ranking:
+        """Return the locks with the longest queues, and then with the most conflicts."""
+        conflicts: Counter[str] = Counter()
+        has_audit = visit.replica.recorder.on
+        is_sample = len(visit.readable) > PREFIXES_MAX
+        for prefix in visit.readable[:PREFIXES_MAX] if has_audit else ():
+            tail = await self._follow(visit, prefix)
+            since_s = time.monotonic() - RECENT_S
+            # A union, not a sum: the prefixes may overlap.
+            conflicts |= Counter(name for at_s, name in tail.conflicts if at_s > since_s)
+            is_sample |= tail.is_behind or tail.skipped_s > since_s
+            is_sample |= (
+                len(tail.conflicts) == CONFLICTS_KEPT_MAX and tail.conflicts[0][0] > since_s
+            )
+        queued, has_all_queues = await _longest_queues(visit)
+        names = {*queued, *(name for name, _ in conflicts.most_common(SHOWN))}
+        rows = [_row(visit, name, conflicts[name]) for name in names if visit.may_read(name)]
+        rows.sort(key=lambda row: (-row.waiters, -row.conflicts, row.name))
+        return Ranking(rows[:SHOWN], is_sample or not has_all_queues, has_audit)
+
+    async def _follow(self, visit: Visit, prefix: str) -> _Tail:
+        async with self._budget.lock:
+            now_s = time.monotonic()
+            tail = self._tails.pop(prefix, None)
+            if tail is None or tail.read_s < now_s - RECENT_S:
+                tail = _Tail(self._recent_index(visit))
+            self._tails[prefix] = tail
+            if len(self._tails) > TAILS_KEPT_MAX:
+                self._tails.popitem(last=False)
+            tail.is_behind |= tail.read_s < now_s - READ_EVERY_S
+            for _ in range(READS_PER_REFRESH_MAX):
+                if tail.is_behind and self._budget.allows:
+                    tail.read_s = now_s
+                    await self._read(visit, prefix, tail)
+        return tail
+
+    def _recent_index(self, visit: Visit) -> int:
+        samples, periods = self._sampler.samples, RECENT_S // ACTIVITY_PERIOD_S
+        if len(samples) >= periods:
+            return samples[-periods].applied_index + 1
+        return max(1, visit.replica.applied_index - FIRST_ENTRIES)
+
+    async def _read(self, visit: Visit, prefix: str, tail: _Tail) -> None:
+        try:
+            page = await self._budget.read(
+                visit, tail.place, prefix=prefix or None, operation="acquire"
+            )
+        except NotServed:
+            # The rest of the overview must not depend on the audit log.
+            tail.skipped_s = tail.read_s
+            return
+        for row in page.records:
+            if row["status"] in ("HELD", "QUEUED") and not row.get("repeated"):
+                age_s = (visit.now_us - wall_us(row["time"])) / 1e6
+                tail.conflicts.append((tail.read_s - age_s, row["resource"]))
+        entries = max(1, page.next_index - tail.place[0])
+        tail.place, tail.is_behind = (page.next_index, page.next_position), not page.complete
+        if tail.is_behind and page.applied_index - page.next_index > BACKLOG_READS_MAX * entries:
+            tail.place, tail.is_behind = (page.applied_index, 0), False
+            tail.skipped_s = tail.read_s
+
+
+async def _longest_queues(visit: Visit) -> tuple[list[str], bool]:
+    """Return the readable names with the longest queues, and whether every queue was compared."""
+    queues, readable = visit.replica.table.queues, visit.readable
+    names = list(islice(queues.by_resource, QUEUES_READ_MAX))
+    longest: list[str] = []
+    for start in range(0, len(names), QUEUES_PER_SLICE):
+        some = [n for n in names[start : start + QUEUES_PER_SLICE] if n.startswith(readable)]
+        longest = heapq.nlargest(SHOWN, longest + some, key=queues.length)
+        await asyncio.sleep(0)
+    return longest, len(names) < QUEUES_READ_MAX
+
+
+def _row(visit: Visit, name: str, conflicts: int) -> Contended:
+    table = visit.replica.table
+    waiters = table.queues.length(name)
+    if (grant := table.lookup(name)) is None:
+        return Contended(name, waiters, conflicts, None, 0)
+    return Contended(name, waiters, conflicts, grant.owner, grant.granted_wall_us)

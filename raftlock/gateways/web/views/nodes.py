@@ -1,0 +1,101 @@
+"""The members and their health, and what an operator should act on."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal, NamedTuple
+
+from raftlock.gateways.web.visit import Visit
+from raftlock.gateways.web.wording import duration
+from raftlock_wire.answers import MemberInfo
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
+
+type Tone = Literal["good", "warn", "bad", "plain"]
+
+TABLE_WARN_SHARE = 0.8
+SILENT_ELECTIONS = 2
+"""A member is down if the leader has not heard from it for this many election timeouts."""
+
+
+class Node(NamedTuple):
+    """One row of the table of nodes."""
+
+    id: int
+    address: str
+    role: str
+    health: str
+    tone: Tone
+    behind: int | None = None
+    heard_ms: int | None = None
+
+
+class Health(NamedTuple):
+    """The top of the overview."""
+
+    verdict: str
+    tone: Tone
+    nodes: list[Node]
+    notices: list[tuple[Tone, str]]
+    status: Mapping[str, Any]
+    """This node's answer to NODE_STATUS."""
+
+
+def health(visit: Visit) -> Health:
+    """Judge the cluster by its leader's view, or by this node's connections if it is cut off."""
+    status = visit.replica.status.report()
+    notices = list(_notices(status))
+    if visit.cluster is None:
+        return Health("Cut off", "bad", list(_as_reached(visit)), notices, status)
+    nodes = [_as_led(visit, member, status) for member in visit.cluster.members]
+    voters = [node for node in nodes if node.role != "Learner"]
+    up = sum(node.tone != "bad" for node in voters)
+    if up < len(voters) and up <= len(voters) // 2 + 1:
+        text = f"{up} of {len(voters)} voters are up. One more failure would stop the cluster."
+        notices.append(("warn", text))
+    if any(tone == "bad" for tone, _ in notices):
+        return Health("Not granting locks", "bad", nodes, notices, status)
+    if notices or any(node.tone != "good" for node in nodes):
+        return Health("Needs attention", "warn", nodes, notices, status)
+    return Health("Healthy", "good", nodes, notices, status)
+
+
+def _as_led(visit: Visit, member: MemberInfo, status: Mapping[str, Any]) -> Node:
+    if member.node_id == status["leader"]:
+        return Node(member.node_id, member.client_address, "Leader", "Healthy", "good")
+    silent_ms = SILENT_ELECTIONS * visit.replica.config.election_min_us // 1_000
+    verdict: tuple[str, Tone] = ("Healthy", "good")
+    if str(member.node_id) in status.get("rolled_back", "").split(","):
+        verdict = ("Has lost data", "bad")
+    elif member.heard_ms is None or member.heard_ms > silent_ms:
+        verdict = ("Not responding", "bad")
+    elif member.behind > PROMOTE_BEHIND_MAX:
+        verdict = ("Catching up", "warn")
+    role = "Follower" if member.voter else "Learner"
+    return Node(
+        member.node_id, member.client_address, role, *verdict, member.behind, member.heard_ms
+    )
+
+
+def _as_reached(visit: Visit) -> Iterator[Node]:
+    replica = visit.replica
+    for member in replica.raft.membership.members:
+        node_id, address = member.node_id, member.client_address
+        if node_id == replica.config.node_id:
+            role = replica.status.role.replace("_", "-").capitalize()
+            yield Node(node_id, address, role, "Cut off", "bad")
+        elif replica.reaches(node_id):
+            yield Node(node_id, address, "Unknown", "Connected, health unknown", "plain")
+        else:
+            yield Node(node_id, address, "Unknown", "Not reachable from here", "bad")
+
+
+def _notices(status: Mapping[str, Any]) -> Iterator[tuple[Tone, str]]:
+    if wait_ms := status.get("refuses_ms"):
+        yield "bad", f"The cluster was recovered, and grants no locks for {duration(wait_ms)} more."
+    share = status["table_size"] / status["table_size_max"] if status["table_size_max"] else 0
+    if share >= TABLE_WARN_SHARE:
+        text = f"The lock table is at {share:.0%} of its limit. Look for leaked locks."
+        yield "bad" if share >= 1 else "warn", text
+    if full := status.get("full"):
+        text = f"This node is out of space ({full}). As the leader, it refuses new locks."
+        yield "bad" if status["role"] == "leader" else "warn", text
+    for files in filter(None, status.get("reload_failed", "").split(",")):
+        yield "warn", f"This node could not reload its {files} files, and still uses the old ones."

@@ -1,0 +1,72 @@
+"""A page of locks by prefix or owner.
+
+Lists read this node's own table, so that a search on a follower builds its index there and not on the leader.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from raftlock.gateways.http import queries
+from raftlock.gateways.http.fields import check_text, show, text_up_to
+from raftlock.gateways.http.problems import bad_field
+from raftlock.gateways.local.errors import Forbidden
+from raftlock.gateways.local.model import DescribeRequest, LockInfo
+from raftlock.gateways.web.visit import Visit
+from raftlock_wire.limits import RESOURCE_SIZE_MAX
+
+SHOWN = 50
+LARGE_TABLE = 100_000
+"""From this many names on, an index takes long enough that only an explicit search starts one."""
+PATIENCE_S = 0.02
+FILTERS = {
+    "name": ("prefix", "oldest"),
+    "holder": ("owner", "holders"),
+    "waiter": ("owner", "waiters"),
+}
+"""The API's parameter and its value of `show`, for each kind of search."""
+
+
+class Results(NamedTuple):
+    """What the page of locks shows."""
+
+    by: str
+    text: str
+    is_large: bool
+    state: str
+    """`listed`, `unasked` (a large table, and no search yet), `indexing` or `forbidden`."""
+    rows: list[tuple[LockInfo, int]]
+    """Each with the number of its name's other holders."""
+    cursor: str = ""
+    next_cursor: str = ""
+
+
+async def find(visit: Visit, query: Mapping[str, str]) -> Results:
+    """Return one page. It never waits for an index."""
+    by, cursor = query.get("by", "name"), query.get("cursor", "")
+    if by not in FILTERS:
+        raise bad_field("by", f"{show(by)} is not allowed", ", ".join(FILTERS))
+    text = query.get("q", "")
+    check_text(text, "search", RESOURCE_SIZE_MAX, text_up_to(RESOURCE_SIZE_MAX), low=0)
+    if not text and by == "name" and visit.readable:
+        text = visit.readable[0]
+    table = visit.replica.table
+    is_large = table.grants.name_count >= LARGE_TABLE
+    if is_large and not (query.get("q") or query.get("all")):
+        return Results(by, text, is_large, "unasked", [])
+    field, shown = FILTERS[by if text else "name"]
+    request = queries.page(
+        {field: text, "show": shown, "cursor": cursor, "limit": str(SHOWN), "stale": "true"}
+    )
+    try:
+        page = await visit.client.list_locks(request, visit.caller, patience_s=PATIENCE_S)
+    except Forbidden:
+        return Results(by, text, is_large, "forbidden", [])
+    locks, state = page.locks, "listed"
+    if not locks and page.cursor and table.index.wants_turn:
+        state = "indexing"
+        if by == "name" and text:
+            # An exact name needs no index.
+            found = await visit.client.get(DescribeRequest(text, "", 1, True), visit.caller)
+            locks = [found.lock] if found.lock else []
+    rows = [(info, table.grants.holder_count(info.resource) - 1) for info in locks]
+    return Results(by, text, is_large, state, rows, cursor, page.cursor)

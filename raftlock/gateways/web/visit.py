@@ -1,0 +1,105 @@
+"""What every view begins with: who is looking, and whether this node is in touch with its cluster."""
+
+from dataclasses import dataclass
+from functools import partial
+from time import monotonic_ns, time_ns
+
+from raftlock.gateways.http.ports import HttpHost
+from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.errors import InvalidCredentials, NotServed, Overloaded
+from raftlock.gateways.local.model import Caller, Members
+from raftlock.replica.admission.authorization import Rights, denied
+from raftlock.replica.replica import Replica
+from raftlock_wire.requests import Describe, ForceRelease, Request
+
+CONFIRM_S = 1.5
+"""How long a majority has to confirm the leader, before the page says that this node is cut off."""
+BEHIND_MS = 2_000
+"""The age from which the page says that this node's table is out of date."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Visit:
+    """One refresh of one page."""
+
+    client: LocalClient
+    caller: Caller
+    replica: Replica
+    principal: str
+    rights: Rights | None
+    """None if there is no access file."""
+    cluster: Members | None = None
+    """None if this node is cut off."""
+    why_cut_off: str = ""
+    now_us: int = 0
+
+    @property
+    def readable(self) -> tuple[str, ...]:
+        """Return the prefixes of the names that the caller may read."""
+        return ("",) if self.rights is None or self.rights.reads_all else self.rights.read
+
+    @property
+    def reads_all(self) -> bool:
+        """Return whether the caller may read every name."""
+        return self.readable == ("",)
+
+    @property
+    def must_sign_in(self) -> bool:
+        """Return whether the caller is anonymous, and the rules show anonymous clients no lock."""
+        return not (self.principal or self.readable)
+
+    def may_read(self, name: str) -> bool:
+        """Return whether the node would describe this lock to the caller."""
+        return self._may(Describe(0, name, "", 1, True))
+
+    def may_force(self, name: str) -> bool:
+        """Return whether to offer a force-release. The node decides again when one is sent."""
+        return self.cluster is not None and self._may(ForceRelease(0, name, 1, "", False))
+
+    def _may(self, request: Request) -> bool:
+        return self.rights is None or not denied(request, self.rights, ())
+
+    @property
+    def age_ms(self) -> int | None:
+        """Return how long ago this node's table was known to be current. None: not since it started."""
+        fresh_us = self.replica.applier.fresh_us
+        if self.replica.serving and self.cluster is not None:
+            return 0
+        return max(0, (monotonic_ns() // 1_000 - fresh_us) // 1_000) if fresh_us else None
+
+    @property
+    def is_behind(self) -> bool:
+        """Return whether this node's own table is out of date."""
+        return self.age_ms is None or self.age_ms > BEHIND_MS
+
+    async def confirm(self) -> None:
+        """Ask the leader for the members. A node can believe in a leader that has lost its majority."""
+        try:
+            if self.replica.ready:
+                self.cluster = await self.client.members(self.caller, within_s=CONFIRM_S)
+            else:
+                self.why_cut_off = "it reaches no leader"
+        except InvalidCredentials, Overloaded:
+            raise
+        except NotServed as error:
+            self.why_cut_off = error.why
+        self.now_us = time_ns() // 1_000
+
+
+async def begin(node: HttpHost, client: LocalClient, caller: Caller) -> Visit:
+    """Authenticate a caller, or raise `NotServed`."""
+    return await client.authenticate(caller, partial(_visit_of, node, client, caller))
+
+
+def _visit_of(node: HttpHost, client: LocalClient, caller: Caller, conn_id: int) -> Visit:
+    replica = node.replica
+    origin = None if replica is None else replica.clients.local.get(conn_id)
+    if replica is None or origin is None:
+        raise NotServed(unknown=False, why="the node dropped the request")
+    return Visit(
+        client=client,
+        caller=caller,
+        replica=replica,
+        principal=origin.principal,
+        rights=origin.rights,
+    )

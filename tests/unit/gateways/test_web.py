@@ -1,0 +1,141 @@
+"""The web page's calculations, and the states of a large table, which a small cluster never shows."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.local.model import GetResult, LockPage, Members
+from raftlock.gateways.web import wording
+from raftlock.gateways.web.sampler import Sample
+from raftlock.gateways.web.views import charts, history, search
+from raftlock.locks.listing import FROM_THE_START
+from raftlock.telemetry.histogram import Histogram
+from raftlock_wire.answers import Period
+
+
+@pytest.mark.parametrize(
+    ("ms", "text"),
+    [
+        (-3, "0 ms"),
+        (0.254, "0.25 ms"),
+        (999.7, "1 s"),
+        (1_250, "1.2 s"),
+        (59_999, "59 s"),
+        (120_000, "2 min"),
+        (3_725_000, "1 h 2 min"),
+        (90_000_000, "1 d 1 h"),
+    ],
+)
+def test_durations(ms, text):
+    assert wording.duration(ms) == text
+
+
+@pytest.mark.parametrize("invisible", [1, 100])
+def test_text_with_invisible_characters_is_escaped_too(invisible):
+    html = wording.text("<i>" + "\u202e" * invisible)
+
+    assert ("<i>" in html, "\u202e" in html, html.count(r"\u202e")) == (False, False, invisible)
+
+
+def test_quantiles_cover_only_the_latest_period():
+    histogram = Histogram([100, 200])
+    histogram.observe(5_000)
+    before = [*histogram.counts]
+    for value in (50, 150, 150, 150, 150):
+        histogram.observe(value)
+
+    assert histogram.since(before).quantile(0.6) == 150
+    assert histogram.quantile(0.99) == 200
+    assert histogram.since(histogram.counts).quantile(0.5) is None
+
+
+def test_a_chart_has_a_gap_where_the_node_stood_still(monkeypatch):
+    """It also joins the present leader's periods to those in which this node led."""
+    monkeypatch.setattr(charts.time, "monotonic", lambda: 1_009.0)
+    led = Period(renewals=100, refusals=0, expiries=0, p50_us=1_000, p99_us=2_000)
+    samples = [Sample(end_s, 1, 5.0, 10, 0, None, led) for end_s in (960.0, 970.0, 1_000.0)]
+    leaders = Period(renewals=50, refusals=0, expiries=0, p50_us=None, p99_us=None)
+
+    rates, latency, held = charts.charts(samples, Members([], [leaders]))
+
+    assert (held.top, held.lines[0].path) == ("20", "M1000 500h0M727 500h0L636 500")
+    assert (rates.lines[1].latest, rates.lines[1].path) == ("5", "M1000 750h0M727 500h0L636 500")
+    assert latency.lines[0].latest == wording.NOTHING
+
+
+def test_a_wildcard_host_lets_no_rebound_page_force_a_lock():
+    config = SimpleNamespace(tls_cert="", access="", own_hosts=[], http_host_patterns=["*"])
+    check = HostCheck(config)
+
+    assert check.allows("rebound.example.com", "/web/force-release", has_key=True)
+    assert not check.allows_change_from_page("rebound.example.com", has_key=True)
+    assert check.allows_change_from_page("127.0.0.1:7421", has_key=False)
+
+
+async def test_a_large_table_is_indexed_only_on_request_and_never_waited_for():
+    lists = []
+
+    async def list_locks(request, caller, *, patience_s):
+        lists.append((request.what, request.stale, patience_s < 0.1))
+        return LockPage([], FROM_THE_START, 0)
+
+    async def get(request, caller):
+        return GetResult(SimpleNamespace(resource=request.resource), None)
+
+    grants = SimpleNamespace(name_count=10_000_000, holder_count=lambda name: 1)
+    table = SimpleNamespace(grants=grants, index=SimpleNamespace(wants_turn=True))
+    visit = SimpleNamespace(
+        replica=SimpleNamespace(table=table),
+        client=SimpleNamespace(list_locks=list_locks, get=get),
+        caller=None,
+        readable=("",),
+    )
+
+    opened, asked = await search.find(visit, {}), await search.find(visit, {"q": "order:7"})
+
+    assert (opened.state, asked.state, lists) == ("unasked", "indexing", [("order:7", True, True)])
+    assert [info.resource for info, _ in asked.rows] == ["order:7"]
+
+
+class LongLog:
+    """An audit log of 50,000 entries, of which each read scans at most 700. It allows three reads at a time."""
+
+    LAST = 50_000
+
+    def __init__(self, indexes):
+        self.indexes, self.left = indexes, 0
+
+    @property
+    def allows(self):
+        return self.left > 0
+
+    async def read(self, visit, place, *, resource):
+        self.left -= 1
+        end = min(place[0] + 700, self.LAST + 1)
+        rows = [{"index": i, "operation": "release"} for i in self.indexes if place[0] <= i < end]
+        return SimpleNamespace(
+            records=rows,
+            spans=[(place[0], end - 1)] if end > place[0] else [],
+            next_index=end,
+            next_position=0,
+            complete=end > self.LAST,
+        )
+
+
+@pytest.mark.parametrize("step", [487, 7])
+async def test_a_search_goes_backwards_over_refreshes_and_finds_each_record_once(step):
+    indexes = range(1, LongLog.LAST + 1, step)
+    log = LongLog(indexes)
+    visit = SimpleNamespace(
+        replica=SimpleNamespace(recorder=SimpleNamespace(oldest=None)), reads_all=False
+    )
+    found = history.Search("a", LongLog.LAST - 16)
+
+    while found.goes_on:
+        log.left = 3
+        await found.read_newer(visit, log)
+        await found.read_older(visit, log)
+
+    assert [row["index"] for row in found.rows] == list(indexes)[-history.ROWS_MAX :]
+    assert (found.is_whole, found.has_gaps) == (len(indexes) < history.ROWS_MAX, False)
