@@ -12,7 +12,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from raftlock.client import Client, Unavailable
+from raftlock.client import Client
 from tests.docs.test_blocks import BIN, ROOT, blocks_of
 from tests.e2e.conftest import Cluster, free_ports
 from tests.e2e.moto_store import moto  # noqa: F401 - a fixture
@@ -125,11 +125,7 @@ def test_the_restore_drill(live, tmp_path):
             settings, cluster_id = client.settings(), client.members().cluster_id
             keys, pair = keys_of(new, b"kept"), keys_of(new, b"pair")
             locks, readiness = client.list(), new.native.get(1, "/readyz")[0]
-            with (
-                Client(new.native.endpoints, request_timeout=2) as impatient,
-                pytest.raises(Unavailable, match="restore"),
-            ):
-                impatient.acquire("order:1", ttl=10)
+            left_s = client.shorten_recovery_wait(86_400, reason="this changes nothing")
             began = time.monotonic()
             client.shorten_recovery_wait(0.5, reason="drill")
             first = client.acquire("order:1", ttl=10, wait=60).token
@@ -149,6 +145,7 @@ def test_the_restore_drill(live, tmp_path):
     assert acknowledged <= int(pair[b"pair/a"]) == int(pair[b"pair/z"]) <= saved["token"]
     assert saved["token"] < issued < tokens[-1] < first < second
     assert (saved["longest_ttl_s"], said["refuses_for_s"], readiness) == (600, 600, 503)
+    assert 400 < left_s <= 600
     assert waited_s >= 0.5
     assert cluster_id == said["cluster_id"] != saved["cluster_id"]
     assert raftlock("backup", "--verify", file) == saved
