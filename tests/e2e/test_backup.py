@@ -100,6 +100,7 @@ def recovered(folder, source, *flags):
         node.stop_all()
 
 
+@pytest.mark.slow
 def test_the_restore_drill(live, tmp_path):
     file, old = tmp_path / "locks.backup", live.native
     # The large values put the two keys of the pair on different pages.
