@@ -78,6 +78,7 @@ nav:
       - Testing your code: testing-your-code.md
   - Run a cluster:
       - Operations: operations.md
+      - Load balancers: load-balancers.md
       - Backups and recovery: backups.md
       - Security: security.md
       - Identity with JWTs: identity.md

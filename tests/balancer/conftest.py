@@ -12,6 +12,16 @@ from tests.e2e.node import log_of, wait_until
 from tests.pem import Signer
 
 
+def settings(signer: Signer, node_id: int) -> dict[str, str]:
+    cert, key = signer.sign(f"node-{node_id}", HOST)
+    return {
+        "RAFTLOCK_TLS_CERT": cert,
+        "RAFTLOCK_TLS_KEY": key,
+        "RAFTLOCK_TLS_CA": signer.ca,
+        "RAFTLOCK_TRUSTED_PROXIES": HOST,
+    }
+
+
 def http_to(cluster: Cluster, node_id: int, source: str = "127.0.0.7") -> Http:
     """Connect to a node directly."""
     return Http(int(cluster.http(node_id).rpartition(":")[2]), cluster.tls, source)
@@ -36,13 +46,7 @@ def cluster(tmp_path_factory, signer):
     """Each test brings back what it has stopped."""
     running = Cluster(tmp_path_factory.mktemp("balanced"))
     for node_id in running.ids:
-        cert, key = signer.sign(f"node-{node_id}", HOST)
-        running.environment[node_id] = {
-            "RAFTLOCK_TLS_CERT": cert,
-            "RAFTLOCK_TLS_KEY": key,
-            "RAFTLOCK_TLS_CA": signer.ca,
-            "RAFTLOCK_TRUSTED_PROXIES": HOST,
-        }
+        running.environment[node_id] = settings(signer, node_id)
     running.tls = signer.caller("operator")
     try:
         running.start_all()

@@ -62,6 +62,8 @@ class HaProxy:
         for i in cluster.ids:
             addresses[f" 10.0.0.{i}:7401"] = f" {cluster.endpoint(i)}"
             addresses[f" 10.0.0.{i}:7421"] = f" {cluster.http(i).removeprefix('http://')}"
+        for absent in {1, 2, 3} - set(cluster.ids):
+            config = re.sub(rf"    server node{absent} .*\n", "", config)
         config = re.sub(r" [0-9.]*:74\d1\b", lambda found: addresses[found[0]], config)
         (self._folder / "haproxy.cfg").write_text(config)
 

@@ -1,18 +1,24 @@
 """deploy/haproxy.cfg, and what a node believes about its callers."""
 
+import asyncio
+import re
 import socket
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from raftlock.client import AuditQuestion, Client
 from raftlock.client.core.core import ClientSession
 from raftlock.client.net.connection import framed
+from raftlock.transport.tls import calling
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
-from tests.balancer.conftest import http_to
+from tests.balancer.conftest import http_to, is_ready, settings
 from tests.balancer.haproxy import HOST, SHIPPED, HaProxy
+from tests.e2e.conftest import Cluster
 from tests.e2e.node import events, log_of, wait_until
+from tests.pem import Signer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("balancer")]
 
@@ -136,3 +142,52 @@ def test_a_bad_header_from_a_trusted_proxy_is_logged(cluster):
                 in [e["reason"] for e in events(log_of(cluster, 2), "client_refused")]
             )
         )
+
+
+def test_a_client_keeps_its_connection_if_the_advertised_addresses_do_not_answer(
+    cluster, signer, monkeypatch
+):
+    """Without the PROXY protocol a client learns the leader's address. Here that leads to a port that is silent."""
+    follower = 1 + asyncio.run(cluster.leader()) % 3
+    config = SHIPPED.replace("    default-server send-proxy-v2\n", "")
+    config = re.sub(rf"    server node[^{follower}] \S+ track .*\n", "", config)
+    with socket.create_server((HOST, 0)) as silent, HaProxy(cluster, signer, config) as proxy:
+        silent.settimeout(60)
+        advertised = f"{HOST}:{silent.getsockname()[1]}"
+        monkeypatch.setattr(ClientSession, "wants_node", advertised)
+        with Client([proxy.endpoint], tls=proxy.tls) as client:
+            client.acquire("stays/before")
+            attempt, _ = silent.accept()
+            with attempt:
+                client.acquire("stays/during")
+            question = AuditQuestion(prefix="stays/")
+            wait_until(lambda: len(list(client.audit_records(question))) == 2)
+            before, during = client.audit_records(question)
+
+    assert before["address"] == during["address"]
+
+
+def test_a_caller_does_not_get_the_identity_of_the_proxy(tmp_path, signer):
+    """With client certificates, HAProxy shows its own on the HTTP port, and passes the caller's through on the other."""
+    single, clients = Cluster(tmp_path), Signer(tmp_path, "clients")
+    single.ids, single.tls = (1,), signer.caller("operator")
+    single.environment[1] = {**settings(signer, 1), "RAFTLOCK_TLS_CLIENT_CA": clients.ca}
+    own = tmp_path / "proxy-client.pem"
+    own.write_text("".join(Path(pem).read_text() for pem in clients.sign("proxy")))
+    config = SHIPPED.replace("default-server ssl ", f"default-server ssl crt {own} ")
+    try:
+        single.start_all()
+        wait_until(lambda: is_ready(single, 1))
+        with HaProxy(single, signer, config) as proxy, closing(proxy.http()) as http:
+            http.post("acquire", resourceId="by/http", **TERMS)
+            with Client([proxy.endpoint], tls=calling(signer.ca, *clients.sign("ann"))) as ann:
+                ann.acquire("by/native")
+                question = AuditQuestion(prefix="by/")
+                wait_until(lambda: len(list(ann.audit_records(question))) == 2)
+                principals = [
+                    record.get("principal") or "" for record in ann.audit_records(question)
+                ]
+    finally:
+        single.stop_all()
+
+    assert principals == ["", "ann"]

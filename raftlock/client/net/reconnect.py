@@ -17,6 +17,7 @@ from raftlock.client.errors import Unauthenticated, Unavailable
 from raftlock.client.net.alarm import Alarm
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
 from raftlock.client.net.credential import Credential
+from raftlock.client.net.scout import LEADER_UNREACHABLE_S, Scout
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import WireError
@@ -31,8 +32,6 @@ be far away.
 """
 FOLLOW_LEADER_S = 1.0
 """The least interval between moves to the leader."""
-LEADER_UNREACHABLE_S = 60.0
-"""How long to stop following the leader after failing to reach it."""
 LEADERLESS_S = 0.6
 """A node without a leader for this long, about two election timeouts, may be partitioned."""
 CHECK_INTERVAL_S = 0.1
@@ -76,6 +75,7 @@ class Link:
         self._endpoints = endpoints
         self._rng = rng
         self._dialer = Dialer()
+        self._scout = Scout(tls)
         self._alarm = Alarm(self._tick)
         self._soon: asyncio.Handle | None = None
         self._runner: asyncio.Task[None] | None = None
@@ -114,6 +114,7 @@ class Link:
         wire = self.wire
         if runner is not None:
             runner.cancel()
+            self._scout.stop()
             await asyncio.wait({runner})
         if wire is not None:
             # Wait for the TLS shutdown, because the caller's loop may stop right after this.
@@ -336,7 +337,12 @@ class Link:
             if now - leader_checked_at >= FOLLOW_LEADER_S:
                 leader_checked_at = now
                 leader = self._core.wants_node
-                if leader is not None and not self._core.asking.awaits_answer:
+                is_free = not self._core.asking.awaits_answer
+                if (
+                    is_free
+                    and leader
+                    and (leader in self._endpoints or self._scout.has_reached(leader))
+                ):
                     return leader
 
     def _received(self, payload: bytes) -> None:
