@@ -61,7 +61,7 @@ class Handover:
         self._clock = clock
         self._pause_max_us = config.election_min_us
         self._rank = LEADER_PREFERENCES.index(config.leader_preference)
-        self.standings = Standings(effects)
+        self.standings = Standings(config.node_id, effects)
         self._preference = successors.Preference(raft, self.standings)
         self._attempt: _Attempt | None = None
         self._attempt_count = 0
@@ -133,7 +133,7 @@ class Handover:
             quiet_in=self.standings.of(self._raft.leader_id).pause if self.is_quiet else 0,
             chosen_term=self._chosen_term,
         )
-        self.standings.announce(own, self._raft.state.peers(), now_us)
+        self.standings.announce(own, self._raft.membership, now_us)
 
     def _review(self, now_us: int) -> None:
         self._review_us = now_us + REVIEW_EVERY_US
@@ -153,7 +153,7 @@ class Handover:
         if raft.role is not Role.LEADER or raft.term != attempt.term:
             self._attempt = None
             self.wake_us = now_us
-        elif timed_out or attempt.target not in raft.state.voters:
+        elif timed_out or attempt.target not in raft.membership.voters:
             self._effects.notice("transfer_failed", to=attempt.target)
             self._attempt, self._chosen_term = None, 0
             self.wake_us = now_us

@@ -4,11 +4,10 @@ This is soft state: it is repeated, it expires, and safety never depends on it. 
 standing is the default sends nothing, so it looks the same as a release that has no standings.
 """
 
-from collections.abc import Iterable
-
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.peer_messages import Standing, encode_standing
 from raftlock_wire.ids import NodeId
+from raftlock_wire.membership import Membership
 
 REPEAT_US = 1_000_000
 EXPIRE_US = 3 * REPEAT_US
@@ -18,7 +17,8 @@ _DEFAULT = Standing()
 class Standings:
     """This node's standing, and the latest from each peer."""
 
-    def __init__(self, effects: Effects) -> None:
+    def __init__(self, node_id: NodeId, effects: Effects) -> None:
+        self._node_id = node_id
         self._effects = effects
         self.own = _DEFAULT
         self._repeat_us = 0
@@ -42,11 +42,12 @@ class Standings:
         self.heard.pop(peer, None)
         self._heard_us.pop(peer, None)
 
-    def announce(self, own: Standing, peers: Iterable[NodeId], now_us: int) -> None:
+    def announce(self, own: Standing, membership: Membership, now_us: int) -> None:
         """Send this node's standing if it has changed or is due, and expire those of silent peers."""
         is_due = now_us >= self._repeat_us
         if own != self.own or (is_due and own != _DEFAULT):
             self.own, payload = own, encode_standing(own)
+            peers = [m.node_id for m in membership.members if m.node_id != self._node_id]
             self._effects.peer_frames += [PeerFrame(peer, payload) for peer in peers]
         if is_due:
             self._repeat_us = now_us + REPEAT_US

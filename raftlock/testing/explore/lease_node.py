@@ -15,6 +15,7 @@ from raftlock.locks.store.name_index import NameIndex
 from raftlock.raft import PeerView, Ready, Role
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
+from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leases.clock import STALL_US, LeaseClock
 from raftlock.replica.leases.renewals import Renewals
@@ -315,6 +316,8 @@ WAYS: dict[type, Way] = {
     Leadership: without("_answers_left"),
     Renewals: without("_work_left", "_answers_left", "_handled_us"),
     ReplicaConfig: _omit,
+    # These worlds have no planned transfers, so only its timers would differ.
+    Handover: _omit,
     History: _omit,
     NameIndex: _omit,
     Ticks: _omit,

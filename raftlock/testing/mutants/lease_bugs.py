@@ -375,7 +375,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_REPLICA}._propose",
-                "self.leadership.due.propose(table, stamp_us, self.admission.handled_until_us(stamp_us))",
+                "self.leadership.due.propose(table, stamp_us, self._handled_until_us(stamp_us))",
                 "self.leadership.due.propose(table, stamp_us + 50_000, stamp_us + 50_000)",
             ),
         ),
