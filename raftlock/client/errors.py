@@ -2,6 +2,7 @@
 
 from typing import Any, NamedTuple
 
+from raftlock_wire import quotas
 from raftlock_wire.cycles import Wait
 from raftlock_wire.status import Status
 
@@ -119,9 +120,16 @@ class Unauthenticated(Forbidden):
 
 
 class QuotaExceeded(Refused):
-    """A limit of the cluster has been reached, such as the size of the lock table."""
+    """A limit of the cluster or of this principal has been reached. `quota` names it, and `limit` is its value."""
+
+    def __init__(self, status: Status, details: tuple[Any, ...]) -> None:
+        super().__init__(status, details)
+        self.quota = str(details[0]) if details else ""
+        self.limit = int(details[1]) if len(details) > 1 else 0
 
     def __str__(self) -> str:
+        if why := quotas.explain(self.quota, self.limit):
+            return f"{self.status.name}: {why}"
         if self.details[:1] == ("table_size",):
             return (
                 f"{super().__str__()}: the cluster's lock table is full. Release locks, look for leaked ones "
@@ -178,4 +186,6 @@ _TYPES = {
 
 def refusal(status: Status, details: tuple[Any, ...]) -> Refused:
     """Return the exception for a refusal's status."""
+    if status is Status.OVERLOADED and details[1:2] == (quotas.RATE,):
+        return QuotaExceeded(Status.QUOTA_EXCEEDED, details[1:3])
     return _TYPES.get(status, Refused)(status, details)

@@ -253,6 +253,7 @@ class Replica:
             timed=(
                 *background,
                 self.admission.leaderless,
+                self.admission.quotas,
                 self.refusals,
                 self.applier,
                 self._stalls,
@@ -293,6 +294,7 @@ class Replica:
         Return True if more remain to be closed, in which case the caller must call again.
         """
         revoked = self.clients.allow(access)
+        self.admission.quotas.configure(access.quotas)
         self.watches.rights_changed()
         self.key_watches.rights_changed()
         for origin in revoked[:CLOSED_AT_ONCE]:
@@ -654,6 +656,7 @@ class Replica:
         self._report_rollbacks()
         self.handover.tick(now_us)
         self._maintenance.turn(now_us)
+        self.admission.tick(now_us)
         self._effects.audit_jobs += self.recorder.take_jobs(now_us)
 
     def _report_rollbacks(self) -> None:

@@ -8,7 +8,8 @@ from collections import deque
 from collections.abc import Sequence
 
 from raftlock.telemetry.histogram import COUNT, DURATION_US, SIZE, Histogram
-from raftlock_wire.answers import Answer, Overloaded, Period
+from raftlock_wire import quotas
+from raftlock_wire.answers import Answer, Overloaded, Period, QuotaExceeded
 from raftlock_wire.keys import KeyWatchEnd
 from raftlock_wire.limits import ACTIVITY_PERIODS_MAX
 from raftlock_wire.messages import Event, Op
@@ -34,6 +35,7 @@ REFUSALS = (
     "bad_frame",
     "version",
     "behind",
+    *quotas.NAMES,
 )
 """The reasons for which a node refuses a request without appending it to the log."""
 SAMPLES_MAX = 1_024
@@ -97,6 +99,8 @@ class Counters:
             status = answer.status
             if isinstance(answer, Overloaded):
                 reason = answer.reason
+            elif isinstance(answer, QuotaExceeded) and answer.quota in quotas.NAMES:
+                reason = answer.quota
             elif status == Status.NO_QUORUM:
                 reason = "no_leader"
             elif status in (Status.FORBIDDEN, Status.UNAUTHENTICATED):

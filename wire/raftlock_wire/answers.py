@@ -75,6 +75,12 @@ class Overloaded(Answer, kw_only=True):
     reason: str
 
 
+class RateLimited(Overloaded, kw_only=True):
+    """The principal has exceeded its quota of requests per second."""
+
+    limit: int
+
+
 class NoQuorum(Answer, kw_only=True):
     """This attempt was not appended (R4)."""
 

@@ -307,6 +307,9 @@ class Acquire:
                 # a cancel would not be answered either.
                 self._finish(error)
                 return
+        if self._state is _State.REQUESTING and ask.over_rate is not None:
+            self._cancel(ask.over_rate, self.client.now_us)
+            return
         unanswered = "" if self._state is _State.QUEUED else "no response in time"
         overloaded, retry_after = self._overloaded
         report = AcquireResult(

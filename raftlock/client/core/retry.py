@@ -14,9 +14,11 @@ from typing import Any, Protocol
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import (
     OutcomeUnknown,
+    QuotaExceeded,
     RaftlockError,
     TooManyRequests,
     Unavailable,
+    refusal,
 )
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -65,6 +67,8 @@ class Call:
     """The number of attempts that a node refused outright, and that thus had no effect (R4)."""
     why: str = ""
     """The reason for the last such refusal."""
+    over_rate: QuotaExceeded | None = None
+    """The last response, if it says that the principal has exceeded its requests per second."""
     due_us: int = 0
     """When the next attempt is due, if none is in flight."""
     backoff_us: int = BACKOFF_MIN_US
@@ -87,7 +91,7 @@ def failure(ask: Call, unknown: str) -> RaftlockError:
     """Return the error for a call that timed out. Its message is empty if nothing was sent."""
     if ask.attempts > ask.refused_attempts:
         return OutcomeUnknown(unknown)
-    return Unavailable(ask.why)
+    return ask.over_rate or Unavailable(ask.why)
 
 
 def rejection(ask: Call, error: RaftlockError) -> RaftlockError:
@@ -223,7 +227,7 @@ class Calls:
         ask = self._attempts.pop(message[0], None)
         if ask is None or ask.over:
             return
-        ask.request_id = 0
+        ask.request_id, ask.over_rate = 0, None
         self.round_trip_us = min(self.round_trip_us, now_us - ask.sent_us)
         if ask.on_answer(ask, message, ask.sent_us):
             self.finish(ask)
@@ -235,10 +239,14 @@ class Calls:
         pause_us = ask.backoff_us
         if message[1] == Status.OVERLOADED:
             pause_us = max(pause_us, min(int(message[3]) * 1_000, BACKOFF_MAX_US))
+            error = refusal(Status.OVERLOADED, tuple(message[3:]))
+            ask.over_rate = error if isinstance(error, QuotaExceeded) else None
         if message[1] in (Status.OVERLOADED, Status.NO_QUORUM):
             ask.refused_attempts += 1
             reason = message[4] if message[1] == Status.OVERLOADED else message[3]
             ask.why = f"no node accepted the request in time: {Status(message[1]).name} ({reason})"
+        if ask.over_rate is not None:
+            ask.why = str(ask.over_rate)
         ask.backoff_us = min(ask.backoff_us * 2, BACKOFF_MAX_US)
         ask.due_us = now_us + self.jittered(pause_us)
 

@@ -45,7 +45,7 @@ KINDS = {
     "too-large": Kind(413, "The body is too large", REFUSED),
     "unsupported-media-type": Kind(415, "The body must be JSON", REFUSED),
     "key-reused": Kind(422, "The Idempotency-Key was used for a different request", REFUSED),
-    "quota": Kind(429, "A cluster limit was reached", REFUSED),
+    "quota": Kind(429, "A quota or a cluster limit was reached", REFUSED),
     "internal": Kind(500, "Internal server error", UNKNOWN),
     "unavailable": Kind(503, "The cluster is unavailable", NOT_TAKEN),
     "overloaded": Kind(503, "The node is overloaded", NOT_TAKEN),
@@ -124,6 +124,9 @@ def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
             return Problem(error.code, detail, currentToken=error.current_token or None, **forced)
         case errors.ForceReleased():
             return Problem(error.code, detail, **views.if_forced(error.forcing))
+        case errors.QuotaExceeded():
+            named = {"quota": error.quota, "limit": error.limit}
+            return Problem(error.code, detail, retry_after_ms=error.retry_after_ms, **named)
         case errors.StaleSerial():
             return Problem(error.code, detail, serial=error.serial)
         case errors.InvalidRequest() if error.field is not None:

@@ -324,6 +324,11 @@ SCHEMAS: dict[str, Any] = {
             "field": {"type": "string", "description": "The invalid field, parameter or header."},
             "allowed": {"type": "string", "description": "The values that would be valid."},
             "retryAfterMs": {"type": "integer"},
+            "quota": {
+                "type": "string",
+                "description": "The quota or cluster limit that was reached.",
+            },
+            "limit": {"type": "integer", "format": "int64", "description": "Its value."},
             "currentToken": _CURRENT_TOKEN,
             "resourceId": {**NAME, "description": "The name that was in the way."},
             "forcing": _FORCING,

@@ -74,6 +74,9 @@ class HttpServer:
             jitter=random.SystemRandom().random,
             nonces=lambda: secrets.token_bytes(NONCE_SIZE),
             count_idle=self._count_idle,
+            limits_sessions=lambda: bool(
+                node.replica and node.replica.admission.quotas.limits_sessions
+            ),
         )
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         self._routes = Routes()

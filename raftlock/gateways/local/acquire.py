@@ -22,6 +22,7 @@ from raftlock.gateways.local.errors import (
     InvalidCredentials,
     KeySessionExpired,
     NotServed,
+    QuotaExceeded,
     Refused,
     WaitTimedOut,
     WaitUnconfirmed,
@@ -135,6 +136,9 @@ class Acquisition:
             # If no attempt can have been appended, there is nothing to withdraw (R4).
             self.unresolved = self._in_log or error.unknown
             raise
+        except QuotaExceeded:
+            self.unresolved = self._in_log
+            raise
         self._in_log = True
         self._attempts += reply.attempts
         if (session := self._connection.session) is not None:
@@ -178,6 +182,9 @@ class Acquisition:
             # An earlier attempt may still take effect, or has done so and must be undone (R4).
             await self._cancel()
         self.unresolved = False
+        if self.keyed and reply.status is Status.QUOTA_EXCEEDED and reply.is_in_doubt:
+            # An acquire with a key is not cancelled, so that attempt may still take effect.
+            raise NotServed(unknown=True, why=refusal_of(reply.array).why)
         raise refusal_of(reply.array)
 
     # Grants
@@ -301,7 +308,7 @@ class Acquisition:
 
     async def _release_orphan(self, *, until_s: float | None) -> None:
         """Release this acquire's grant if it has outlived the session, as a lock with a TTL does (R9)."""
-        self._connection.session = None
+        self._connection.session, self._connection.is_underway = None, True
         try:
             lock = await self._find_orphan(until_s=until_s)
         except Refused as refusal:

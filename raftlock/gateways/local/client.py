@@ -89,6 +89,7 @@ class LocalClient:
         jitter: Callable[[], float],
         nonces: Callable[[], bytes],
         count_idle: Callable[[int], None] = lambda _change: None,
+        limits_sessions: Callable[[], bool] = lambda: False,
     ) -> None:
         """`name` identifies the gateway in its hellos, and `admit` raises `Overloaded` to shed a request.
 
@@ -96,9 +97,15 @@ class LocalClient:
         or a retry during a rolling upgrade would become a second acquire.
 
         `count_idle` is told each change in the number of connections that are attached to the node between requests.
+        `limits_sessions` says whether the node has a quota of sessions.
         """
         self._pool = ConnectionPool(
-            node, name=name, clock=clock, jitter=jitter, count_idle=count_idle
+            node,
+            name=name,
+            clock=clock,
+            jitter=jitter,
+            count_idle=count_idle,
+            limits_sessions=limits_sessions,
         )
         self._key_namespace = key_namespace
         self._admit = admit
@@ -406,7 +413,7 @@ class LocalClient:
                 # The node is stopping. A waiter will expire with its session, and an offer or a lease on its own.
                 return
             finally:
-                connection.finish()
+                self._pool.discard(connection)
 
         task = asyncio.get_running_loop().create_task(withdraw())
         self._withdrawals.add(task)

@@ -22,6 +22,7 @@ from raftlock.gateways.local.errors import (
 )
 from raftlock.gateways.local.model import Caller
 from raftlock.gateways.ports import LocalNode
+from raftlock_wire import quotas
 from raftlock_wire.answers import (
     Answer,
     BadRequest,
@@ -69,6 +70,8 @@ class Reply(Struct, frozen=True):
     sent_s: float
     """When the answered attempt was sent."""
     attempts: int
+    is_in_doubt: bool = False
+    """Whether it settles only this attempt, and an earlier one may still take effect."""
 
     def read[T: Answer](self, kind: type[T]) -> T:
         """Return the answer as this type, which the operation and the status determine."""
@@ -135,6 +138,9 @@ class LocalConnection:
         self._greeted = asyncio.Event()
         self.usable_until_s = math.inf
         """Shortly before the node closes the connection because its token expires."""
+        self.is_underway = False
+        """Whether the cluster has accepted a part of the caller's operation. If so, the rest waits for
+        the principal's rate of requests. Otherwise a low rate would never let it finish."""
 
     @property
     def reusable(self) -> bool:
@@ -154,6 +160,12 @@ class LocalConnection:
     async def greeted(self) -> None:
         """Wait until the hello is answered or the connection closed. Then `principal` is that of its JWT."""
         await self._greeted.wait()
+
+    def close_session(self) -> None:
+        """Close the session, if there is one, without waiting for the answer. `finish` must follow."""
+        if self.session is not None and self.reusable:
+            request = (int(Op.CLOSE_SESSION), self._take_id(), self.session.id)
+            self._node.client_frame(self, pack_own([request]))
 
     def finish(self) -> None:
         """Detach from the node. As with any disconnect, this releases no lock."""
@@ -226,10 +238,21 @@ class LocalConnection:
             reply = None
             if array is not None:
                 _, status, final = array[:3]
-                reply = Reply(array, Status(status), final, first_sent_s, sent_s, attempts)
+                reply = Reply(
+                    array,
+                    Status(status),
+                    final,
+                    first_sent_s,
+                    sent_s,
+                    attempts,
+                    unknown and not final,
+                )
                 if _is_from_old_leader(reply):
                     raise LeaderTooOld(unknown=unknown, why=UPGRADING)
+                if _is_over_rate(reply) and not (unknown or self.is_underway):
+                    raise refusal_of(array)
                 if not _needs_retry(reply):
+                    self.is_underway |= op is not Op.OPEN_SESSION
                     return reply
             pause_s = backoff_s * (0.5 + self._jitter())
             if reply is None or _may_have_taken_effect(reply):
@@ -301,6 +324,10 @@ def _attempt_timeout_s(now_s: float, until_s: float | None) -> float:
 def _is_from_old_leader(reply: Reply) -> bool:
     """Return whether the leader does not know the request's code or kind of list, although this node does."""
     return reply.status is Status.BAD_REQUEST and reply.read(BadRequest).field in ("code", "by")
+
+
+def _is_over_rate(reply: Reply) -> bool:
+    return reply.status is Status.OVERLOADED and reply.read(Overloaded).reason == quotas.RATE
 
 
 def _needs_retry(reply: Reply) -> bool:

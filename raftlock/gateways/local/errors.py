@@ -6,7 +6,7 @@
 from typing import Any, ClassVar
 
 from raftlock.gateways.local.model import Forcing, Holder
-from raftlock_wire import answers
+from raftlock_wire import answers, quotas
 from raftlock_wire.status import Status
 
 _NOT_HELD = "the token does not hold the lock; stop any work that relies on it"
@@ -139,9 +139,15 @@ class Cancelled(Refused):
 
 
 class QuotaExceeded(Refused):
-    """A limit of the cluster was reached."""
+    """A limit of the cluster or of the caller's principal was reached."""
 
     code = "quota"
+
+    def __init__(self, quota: str, limit: int, retry_after_ms: int = 0) -> None:
+        super().__init__(quotas.explain(quota, limit) or f"{quota}: {limit}")
+        self.quota = quota
+        self.limit = limit
+        self.retry_after_ms = retry_after_ms
 
 
 class Unauthenticated(Refused):
@@ -194,7 +200,10 @@ def refusal_of(answer: tuple[Any, ...]) -> Refused:
             return Cancelled("the acquire was cancelled before the lock was granted; try again")
         case Status.QUOTA_EXCEEDED:
             exceeded = answers.QuotaExceeded.from_array(answer)
-            return QuotaExceeded(f"{exceeded.quota}: {exceeded.limit}")
+            return QuotaExceeded(exceeded.quota, exceeded.limit)
+        case Status.OVERLOADED if quotas.RATE in answer:
+            limited = answers.RateLimited.from_array(answer)
+            return QuotaExceeded(limited.reason, limited.limit, limited.retry_after_ms)
         case Status.UNAUTHENTICATED:
             return Unauthenticated(answers.Forbidden.from_array(answer).why)
         case Status.FORBIDDEN:

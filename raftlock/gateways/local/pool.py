@@ -22,6 +22,7 @@ class ConnectionPool:
         clock: Callable[[], float],
         jitter: Callable[[], float],
         count_idle: Callable[[int], None],
+        limits_sessions: Callable[[], bool],
     ) -> None:
         """`name` is sent in each hello. `count_idle` is told each change in the number of idle connections."""
         self._node = node
@@ -29,6 +30,7 @@ class ConnectionPool:
         self._clock = clock
         self._jitter = jitter
         self._count_idle = count_idle
+        self._limits_sessions = limits_sessions
         self._idle: dict[Caller, LocalConnection] = {}
 
     def __len__(self) -> int:
@@ -57,10 +59,18 @@ class ConnectionPool:
         """Keep a connection for the caller's next request, or close it."""
         if caller.stays and connection.reusable and caller not in self._idle:
             connection.forget_events()
+            connection.is_underway = False
             self._idle[caller] = connection
             self._count_idle(1)
         else:
-            connection.finish()
+            self.discard(connection)
+
+    def discard(self, connection: LocalConnection) -> None:
+        """Close a connection whose session no request will use again."""
+        # It would expire by itself, which is cheaper, but count against a quota until then.
+        if self._limits_sessions():
+            connection.close_session()
+        connection.finish()
 
     def caller_left(self, caller: Caller) -> None:
         """Close the caller's idle connection, and keep none for it from now on."""
@@ -68,4 +78,4 @@ class ConnectionPool:
         connection = self._idle.pop(caller, None)
         if connection is not None:
             self._count_idle(-1)
-            connection.finish()
+            self.discard(connection)

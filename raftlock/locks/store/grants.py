@@ -119,6 +119,8 @@ class Grants:
         resource = grant.resource
         extra = extra_size(resource, grant.owner, grant.metadata)
         self._ledger.size += LOCK_SIZE + extra
+        if self._ledger.meter is not None:
+            self._ledger.meter.grant(grant, 1)
         if type(grant) is ClaimGrant:
             self.claimed.add(grant)
             self._ledger.size += claims_size(grant.claims, CLAIM_SIZE)
@@ -164,6 +166,8 @@ class Grants:
         if grant.ttl_ms >= self.logged_ttl_ms:
             self.logged_count -= self.is_logged(grant)
         self._ledger.size -= LOCK_SIZE + extra_size(resource, grant.owner, grant.metadata)
+        if self._ledger.meter is not None:
+            self._ledger.meter.grant(grant, -1)
 
     def _bucket_to_change(self, resource: str, change: Change) -> dict[str, Stored]:
         for observer in self._ledger.observers:

@@ -3,6 +3,7 @@
 from enum import Enum, auto
 from typing import Protocol
 
+from raftlock.locks.model import Grant, Waiter
 from raftlock.locks.store.session import Session
 
 
@@ -33,12 +34,27 @@ class Observer(Protocol):
         """A session is about to change, or to be created if it is None."""
 
 
+class Meter(Protocol):
+    """Hears of each record that is added (1) or removed (-1). No command depends on it."""
+
+    def grant(self, grant: Grant, change: int, /) -> None:
+        """A grant, or a lease of the key space, begins or ends."""
+
+    def waiter(self, waiter: Waiter, change: int, /) -> None:
+        """A waiter joins or leaves its queues."""
+
+    def session(self, session: Session, change: int, /) -> None:
+        """A session is opened or has ended."""
+
+
 class Ledger:
     """The stores keep it up to date, so that no command has to."""
 
-    __slots__ = ("observers", "size")
+    __slots__ = ("meter", "observers", "size")
 
     def __init__(self) -> None:
         self.size = 0
         """In bytes, by the formula of `size.py`."""
         self.observers: list[Observer] = []
+        self.meter: Meter | None = None
+        """Counts what each principal has, while the node has quotas."""

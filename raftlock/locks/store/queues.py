@@ -54,6 +54,8 @@ class Queues:
             self.by_resource[claim.resource].append(queued)
         self.waiter_count += 1
         self._ledger.size += waiter_size(waiter)
+        if self._ledger.meter is not None:
+            self._ledger.meter.waiter(waiter, 1)
 
     def remove(self, waiter: Waiter) -> None:
         """Remove a waiter from anywhere in its queues."""
@@ -65,6 +67,8 @@ class Queues:
                 self.drop(claim.resource)
         self.waiter_count -= 1
         self._ledger.size -= waiter_size(waiter)
+        if self._ledger.meter is not None:
+            self._ledger.meter.waiter(waiter, -1)
 
     def put(self, resource: str, queue: WaitQueue) -> None:
         """Set the queue of a resource, without accounting for its waiters."""

@@ -85,6 +85,8 @@ class Sessions:
         self.buckets[session.session_id % SESSION_BUCKETS][session.session_id] = session
         self.by_nonce[session.nonce] = session.session_id
         self._ledger.size += session.size
+        if self._ledger.meter is not None:
+            self._ledger.meter.session(session, 1)
 
     def record(self, session: Session, slot: int, outcome: Outcome) -> None:
         """Set what a slot remembers."""
@@ -99,6 +101,8 @@ class Sessions:
         session.ended = True
         del self.by_nonce[session.nonce]
         self.ending[session.session_id] = None
+        if self._ledger.meter is not None:
+            self._ledger.meter.session(session, -1)
 
     def forget_if_swept(self, session: Session) -> None:
         """Remove an ended session if it has no locks or waiters left."""

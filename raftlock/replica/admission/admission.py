@@ -8,7 +8,13 @@ from collections.abc import Callable, Sequence
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.authorization import Rights, refusals_by_rights
-from raftlock.replica.admission.budget import FRAME_WORK, REQUEST_WORK, Budget, unlogged_work
+from raftlock.replica.admission.budget import (
+    FRAME_WORK,
+    OVER_QUOTA_WORK,
+    REQUEST_WORK,
+    Budget,
+    unlogged_work,
+)
 from raftlock.replica.admission.classify import ClassifiedFrame, classify, overloaded
 from raftlock.replica.admission.concealing import ids_to_conceal
 from raftlock.replica.admission.connection import ClientConnection
@@ -33,6 +39,7 @@ from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
 from raftlock.replica.identify import Identifications
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.tenants.enforcement import Enforcement, Release
 from raftlock.replica.watches.keys.watches import KeyWatches
 from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
@@ -79,6 +86,7 @@ class Admission:
         self._key_watches = key_watches
         self._trace = trace
         self.inbox = Inbox()
+        self.quotas = Enforcement(applier)
         self.leaderless = PendingForLeader()
         self.records = AuditQueries(
             clients=clients, outbox=outbox, effects=effects, counters=counters
@@ -103,6 +111,7 @@ class Admission:
         self._elected_us = 0
         self._receipt_us = 0
         """The lease clock of this turn."""
+        self._now_us = 0
 
     # Input, buffered until the turn
 
@@ -165,13 +174,18 @@ class Admission:
         self.leaderless.update(now_us, leader_known=self._clients.leader_id != NO_NODE)
         self._releasing = False
         if self.inbox.size or self.inbox.overflow:
-            self._receipt_us = receipt_us
+            self._receipt_us, self._now_us = receipt_us, now_us
             self._budget.begin_turn()
             self._local.begin_turn(now_us)
             self._drain()
         self.inbox.end_turn(receipt_us)
         self.records.turn(self._applier.table.applied_index)
         self._forwarder.turn(self._clients.leader_id, self._clients.retired_numbers)
+
+    def tick(self, now_us: int) -> None:
+        """Forget idle tenants, and continue counting what each principal has."""
+        self.inbox.tenants.sweep(now_us)
+        self.quotas.tick(now_us)
 
     def _drain(self) -> None:
         inbox, serving = self.inbox, self._leadership.serving
@@ -254,7 +268,7 @@ class Admission:
             if origin in self.leaderless.origins:
                 self._keep_for_leader(origin, frame)
             else:
-                self._dispatch(origin, frame)
+                work += self._dispatch(origin, frame)
         return work
 
     def _decode(self, origin: ClientConnection, payload: bytes) -> Sequence[Message]:
@@ -282,12 +296,19 @@ class Admission:
         if origin.local:
             refused += origin.reserve_sessions(frame.requests, self._applier.table)
         frame = self._without(origin, frame, refused)
+        if origin.local and self.quotas.rules is not None:
+            refused = self.quotas.check_local(origin, frame.requests, self._now_us)
+            frame = self._without(origin, frame, refused)
         if origin.local and (handled := self._local.handle(origin, frame.unlogged)):
             return frame.without(handled)
         return frame
 
-    def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
-        """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM."""
+    def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> int:
+        """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM.
+
+        Return the work that refusals for a quota took.
+        """
+        over_quota: Sequence[Answer] = ()
         if self.leaderless.expects_leader and origin.local:
             self._keep_for_leader(origin, frame)
         elif self._leadership.serving:
@@ -295,7 +316,11 @@ class Admission:
             if table.version < ALL_LOGGED_SINCE:
                 refused = refusals_by_version(frame.logged, table.version)
                 frame = self._without(origin, frame, refused)
-            self._leadership.admit(table, origin, frame, self._receipt_us)
+            reserved: Sequence[Release] = ()
+            if self.quotas.rules is not None:
+                over_quota, reserved = self.quotas.check(origin, frame.requests, self._now_us)
+                frame = self._without(origin, frame, over_quota)
+            self._leadership.admit(table, origin, frame, self._receipt_us, reserved)
         elif origin.local and self._clients.leader_id not in (NO_NODE, self._node_id):
             self._clients.forwarded(origin, frame.requests)
             if self._counters is not None:
@@ -304,6 +329,7 @@ class Admission:
         else:
             why = "no leader is known" if origin.local else "this node is not the leader"
             self._refuse(origin, [NoQuorum(id=request.id, why=why) for request in frame.requests])
+        return OVER_QUOTA_WORK * len(over_quota)
 
     def _keep_for_leader(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
         self.leaderless.keep(origin, frame)

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from raftlock.locks.operations import OPERATIONS, Permission
 from raftlock.replica.admission.principals import EVERYBODY, Issuer, WhoIndex, own_prefixes
+from raftlock.replica.tenants.quotas import Quotas
 from raftlock_wire.answers import Answer, Forbidden
 from raftlock_wire.keys import NO_END, Delete, Put, parts_of
 from raftlock_wire.messages import ListBy
@@ -61,12 +62,18 @@ class Access:
     """The contents of an access file. It is immutable: a reload creates a new one."""
 
     def __init__(
-        self, keys: Mapping[str, str], rules: Sequence[Rule], *, issuers: Sequence[Issuer] = ()
+        self,
+        keys: Mapping[str, str],
+        rules: Sequence[Rule],
+        *,
+        issuers: Sequence[Issuer] = (),
+        quotas: Quotas | None = None,
     ) -> None:
         """`keys` maps the hexadecimal hash of each key to its owner's name."""
         self._keys = keys
         self.rules = rules
         self.issuers = issuers
+        self.quotas = quotas
         self._who = WhoIndex((rule.who, number) for number, rule in enumerate(rules))
         self._granted: dict[tuple[int, ...], tuple[Rights, bool]] = {}
         """By the rules that match: their rights, and whether those may have placeholders. It has at

@@ -1,4 +1,4 @@
-"""Overload control: how many requests a connection may add, and what a frame costs a turn."""
+"""Overload control: how many requests a connection and its tenant may add, and what a frame costs a turn."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -16,6 +16,7 @@ from raftlock.replica.admission.key_writes import weigh
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.tenants.tenants import Tenant
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer
 from raftlock_wire.requests import Describe, ReadKeys, Renew, Request
@@ -27,6 +28,8 @@ SPARE_ROWS = 3
 # Work is counted in units of about a microsecond.
 FRAME_WORK = 16
 REQUEST_WORK = 2
+OVER_QUOTA_WORK = 8
+"""What a refusal for a quota costs in addition, so that a flood of them uses up its sender's share."""
 _UNLOGGED_WORK = 12
 _ROWS_PER_UNIT = 2
 _LEASES_PER_UNIT = 4
@@ -48,7 +51,7 @@ def unlogged_work(requests: Sequence[Request]) -> int:
 
 
 class Budget:
-    """Shares the leader's capacity among the connections."""
+    """Shares the leader's capacity among the tenants, and among their connections."""
 
     def __init__(
         self, *, leadership: Leadership, log_writer: LogWriter, recorder: AuditRecorder
@@ -59,8 +62,8 @@ class Budget:
         self.shortage = QUEUE_FULL
         """The reason for which requests are shed in this turn."""
         self._rows_left = 0
-        self._rows: Counter[ClientConnection] = Counter()
-        """Rows of pages accepted in this turn, by connection."""
+        self._rows: Counter[ClientConnection | Tenant] = Counter()
+        """Rows of pages accepted in this turn, by connection and by tenant."""
 
     def begin_turn(self) -> None:
         """Renew the limits that apply to each turn."""
@@ -79,8 +82,8 @@ class Budget:
         One flooding connection thus gets half of the capacity, and n of them leave 1 / (n + 1) to
         the others (dynamic thresholds: Choudhury and Hahne, 1998).
         """
-        held = origin.in_flight + origin.leases_in_flight + leases
-        return held > REQUESTS_MAX - self._leadership.requests
+        held, tenant = origin.in_flight + origin.leases_in_flight + leases, origin.tenant
+        return held > REQUESTS_MAX - self._leadership.requests - tenant.counted(tenant.requests)
 
     def room(self, origin: ClientConnection) -> int:
         """Return how many sheddable requests are accepted. The last quarter is for light clients."""
@@ -89,6 +92,7 @@ class Budget:
         most = limits.ORDINARY_REQUESTS_MAX
         if origin.in_flight > limits.LIGHT_REQUESTS_MAX:
             most -= most // 4
+        most -= origin.tenant.counted(origin.tenant.logged)
         # A frame is applied in one go, so it may have no more names than plain acquires would have.
         return min(most - self._leadership.sheddable, limits.FRAME_MESSAGES_MAX)
 
@@ -100,6 +104,7 @@ class Budget:
         Most describes are of a name with one holder. They get a lower limit, and count only that.
         """
         refused: list[Answer] = []
+        tenant = origin.tenant
         own_max = limits.PAGES_PER_CONNECTION_MAX * limits.LIST_PAGE_MAX
         for request in requests:
             if type(request) is Describe:
@@ -107,9 +112,11 @@ class Budget:
                 present = table.grants.holder_count(name) + table.queues.length(name)
                 request.limit = min(request.limit, present + SPARE_ROWS)
             if rows := page_rows(request):
-                if rows <= min(self._rows_left, own_max - self._rows[origin]):
+                free = self._rows_left - tenant.counted(max(tenant.pages, self._rows[tenant]))
+                if rows <= min(free, own_max - self._rows[origin]):
                     self._rows_left -= rows
                     self._rows[origin] += rows
+                    self._rows[tenant] += rows
                 else:
                     refused.append(overloaded(request.id))
         return refused

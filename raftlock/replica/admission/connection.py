@@ -6,6 +6,7 @@ from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS
 from raftlock.replica.admission.authorization import Rights
 from raftlock.replica.admission.principals import TokenVerdict
+from raftlock.replica.tenants.tenants import Tenant
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, QuotaExceeded
 from raftlock_wire.codec import pack
@@ -42,6 +43,7 @@ class ClientConnection:
         "proxied",
         "rights",
         "routed",
+        "tenant",
         "token",
         "waiting_size",
     )
@@ -54,6 +56,10 @@ class ClientConnection:
         self.number = conn_id
         """The id under which its requests are forwarded. It changes when the leader is lost."""
         self.address = address
+        self.waiting_size = 0
+        """Bytes of its frames that have not been handled yet."""
+        self.tenant = Tenant()
+        """Shared with the principal's other connections, once the inbox has seen a frame."""
         self.name(principal)
         self.key = ""
         """The hash of its access key. Empty if it sent none, or there is no access file."""
@@ -83,8 +89,6 @@ class ClientConnection:
         """Unanswered requests."""
         self.leases_in_flight = 0
         """On the leader: the leases in its unanswered renew requests."""
-        self.waiting_size = 0
-        """Bytes of its frames that have not been handled yet."""
         self._checked_index = 0
         """The applied index at which ended sessions were last detached."""
 
@@ -93,6 +97,13 @@ class ClientConnection:
         self.principal = principal
         self.envelope = pack(principal) + pack(self.address)
         """The first two elements of this connection's groups in a batch."""
+        self.join(Tenant())
+
+    def join(self, tenant: Tenant) -> None:
+        """Move to another tenant, along with the frames that wait."""
+        self.tenant.size -= self.waiting_size
+        tenant.size += self.waiting_size
+        self.tenant = tenant
 
     def reserve_sessions(self, requests: Iterable[Request], table: LockTable) -> list[Answer]:
         """Record the requests that will attach a session, and refuse those beyond the limit."""

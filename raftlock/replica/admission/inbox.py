@@ -1,19 +1,29 @@
 """Client frames that have arrived and are not decoded yet.
 
-A turn handles a bounded amount of them, and each connection gets a fair share of it. A client that
-floods the node therefore delays itself, and hardly anybody else.
+A turn handles a bounded amount of them. Each principal gets a fair share of that, which its
+connections share in turn. A client that floods the node therefore delays itself, and hardly anybody else.
 """
 
+import re
 from collections.abc import Callable
 
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock.replica.tenants.tenants import Tenants
 from raftlock_wire import limits
+from raftlock_wire.requests import KeepAlive, KeepLease, Renew
 
 type Frame = tuple[bytes, int]
 """A payload, and the lease clock of the last turn before it arrived."""
 type Handler = Callable[[ClientConnection, bytes], int]
 """Handles a payload, and returns the work that it took."""
+
+_RENEWALS = re.compile(
+    rb"(?:[\x91-\x9f]|\xdc..)[\x90-\x9f][%s]"
+    % re.escape(bytes([Renew.code, KeepAlive.code, KeepLease.code])),
+    re.DOTALL,
+)
+"""How a frame begins whose first request renews a lease or a session: two array headers and a code."""
 
 
 class Inbox:
@@ -22,6 +32,7 @@ class Inbox:
     def __init__(self) -> None:
         self.size = 0
         """Bytes of all frames that wait, including those that wait for a leader."""
+        self.tenants = Tenants()
         self.overflow: list[tuple[ClientConnection, bytes]] = []
         """Frames that arrived while the inbox was full, and must be refused."""
         self.held_back: list[tuple[ClientConnection, Frame]] = []
@@ -36,17 +47,38 @@ class Inbox:
     def add(self, origin: ClientConnection, payload: bytes) -> None:
         """Queue a frame."""
         size = len(payload) + limits.FRAME_KEPT_SIZE
-        if self.size + size > limits.WAITING_SIZE_MAX:
+        if not origin.tenant.is_recent:
+            self._find_tenant(origin)
+        tenant = origin.tenant
+        # Neither a connection nor a tenant may hold more than is free, so room remains for others.
+        own_size = origin.waiting_size + (tenant.size if tenant.has_rivals else 0)
+        if self.size + size + own_size > limits.WAITING_SIZE_MAX:
             self.overflow.append((origin, payload))
             return
         self.size += size
         origin.waiting_size += size
+        tenant.size += size
         self._arrived.append((origin, (payload, self._turned_us)))
+
+    def _find_tenant(self, origin: ClientConnection) -> None:
+        tenant = self.tenants.of(origin.principal)
+        if tenant is not origin.tenant:
+            origin.join(tenant)
+            # Frames that came with the hello must not stay in the group of anonymous clients.
+            for frame in self.backlog.drop(origin):
+                self._queue(origin, frame)
+
+    def _queue(self, origin: ClientConnection, frame: Frame) -> None:
+        # A tenant's holders form a group of their own. Otherwise a renewal would wait for a round of
+        # all its connections, and thousands that flood would cost it its own locks.
+        is_holder = origin not in self.backlog and _RENEWALS.match(frame[0]) is not None
+        self.backlog.add(origin, frame, limits.TURN_SHARE, (origin.tenant, is_holder))
 
     def charge(self, origin: ClientConnection, size: int) -> None:
         """Count bytes of a connection as waiting, or with a negative size, as waiting no longer."""
         self.size += size
         origin.waiting_size += size
+        origin.tenant.size += size
 
     def drop(self, origin: ClientConnection) -> None:
         """Discard the frames of a connection that can no longer be answered."""
@@ -81,7 +113,7 @@ class Inbox:
                 self._handle(origin, frame, handler, holds_back)
             return
         for origin, frame in arrived:
-            backlog.add(origin, frame, limits.TURN_SHARE)
+            self._queue(origin, frame)
         work_left = limits.TURN_WORK_MAX
         while backlog.count and work_left > 0:
             origin, frame = backlog.take(limits.TURN_SHARE)
@@ -108,6 +140,9 @@ class Inbox:
         size = len(payload) + limits.FRAME_KEPT_SIZE
         self.size -= size
         origin.waiting_size -= size
+        origin.tenant.size -= size
+        if not origin.tenant.is_recent:
+            self._find_tenant(origin)
         return 0 if origin in self._dropped else handler(origin, payload)
 
     def end_turn(self, stamp_us: int) -> None:

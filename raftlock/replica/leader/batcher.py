@@ -1,7 +1,8 @@
 """Builds log entries from groups of client requests and the leader's own commands.
 
-More than fits into one entry can accumulate during a log write. Each connection then gets a fair
-share of the next entry. Heavy connections, those with many requests in flight, also share a small
+More than fits into one entry can accumulate during a log write. Each tenant then gets a fair
+share of the next entry, which its connections share in turn. A connection is heavy if it has many
+requests in flight, or if its tenant has and is not the only one. Heavy connections also share a small
 limit on unapplied commands, so that other clients do not queue behind them. That limit is lifted
 while they are the only clients.
 """
@@ -47,11 +48,22 @@ class Group:
     sheddable: int
     hooks: tuple[Any, ...]
     """What the leader does once the group is applied. Its own commands have one each."""
+    reservations: Sequence[Callable[[], None]] = ()
+    """Each ends a reservation of its principal's quota, once the group is applied or given up."""
 
     @property
     def work(self) -> int:
         """Return how many commands it counts as. An acquire of several names counts each of them."""
         return max(len(self.requests), self.sheddable)
+
+    def settle(self) -> None:
+        """Stop counting a client's group against its tenant."""
+        assert self.origin is not None
+        tenant, count = self.origin.tenant, len(self.requests)
+        tenant.logged -= count
+        tenant.requests -= count
+        for release in self.reservations:
+            release()
 
 
 class Batch(NamedTuple):
@@ -103,14 +115,21 @@ class Batcher:
         *,
         sheddable: int,
         hooks: tuple[Any, ...] = (),
+        reservations: Sequence[Callable[[], None]] = (),
     ) -> None:
         """Add a client's requests. `body` is their encoding, which is logged unchanged."""
         encoded = array_header(2 + len(requests)) + origin.envelope + body
         content = (origin.principal, origin.address, *requests)
-        group = Group(origin, requests, content, encoded, sheddable, hooks)
-        # A connection stays heavy while it has groups queued there, to keep them in order.
-        if origin.in_flight > LIGHT_REQUESTS_MAX or (self._heavy.count and origin in self._heavy):
-            self._heavy.add(origin, group, BATCH_SHARE)
+        group = Group(origin, requests, content, encoded, sheddable, hooks, reservations)
+        tenant = origin.tenant
+        tenant.logged += len(requests)
+        if (
+            origin.in_flight > LIGHT_REQUESTS_MAX
+            or (tenant.has_rivals and tenant.logged > LIGHT_REQUESTS_MAX)
+            # A connection stays heavy while it has groups queued there, to keep them in order.
+            or (self._heavy.count and origin in self._heavy)
+        ):
+            self._heavy.add(origin, group, BATCH_SHARE, tenant)
             return
         self._arrived.append(group)
         self._size += len(encoded)
@@ -175,11 +194,11 @@ class Batcher:
         return arrived
 
     def _take_shares(self, groups: list[Group], size: int, commands: int) -> None:
-        """Fill the rest of an entry, with a fair share for each connection."""
+        """Fill the rest of an entry, with a fair share for each tenant."""
         backlog = self._backlog
         for group in self._take_all():
             assert group.origin is not None
-            backlog.add(group.origin, group, BATCH_SHARE)
+            backlog.add(group.origin, group, BATCH_SHARE, group.origin.tenant)
         while backlog and size < BATCH_SIZE_MAX and commands < BATCH_COMMANDS_MAX:
             group = self._take_share(backlog, groups)
             size += len(group.encoded)

@@ -4,7 +4,7 @@ It knows nothing of the disk, the network or elections. The replica tells it whe
 begins and ends.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -127,20 +127,34 @@ class Leadership:
     # Accepting requests
 
     def admit(
-        self, table: LockTable, origin: ClientConnection, frame: ClassifiedFrame, receipt_us: int
+        self,
+        table: LockTable,
+        origin: ClientConnection,
+        frame: ClassifiedFrame,
+        receipt_us: int,
+        reservations: Sequence[Callable[[], None]] = (),
     ) -> None:
         """Accept a frame. `receipt_us` was read after the last input of the turn (L4)."""
         self.requests += len(frame.requests)
+        origin.tenant.requests += len(frame.requests)
         if frame.logged:
             if self._counters is not None:
                 self._counters.request_arrived()
             holds = () if frame.plain else self._hold_renewals(table, origin, frame, receipt_us)
             self.batcher.add(
-                origin, frame.logged, frame.encode_logged(), sheddable=frame.sheddable, hooks=holds
+                origin,
+                frame.logged,
+                frame.encode_logged(),
+                sheddable=frame.sheddable,
+                hooks=holds,
+                reservations=reservations,
             )
             self.sheddable += frame.sheddable
             for session_id in frame.sessions:
                 self._touch(table, origin, session_id, receipt_us)
+        else:
+            for release in reservations:
+                release()
         for request in frame.unlogged:
             self._admit_unlogged(table, origin, request, receipt_us)
 
@@ -173,6 +187,7 @@ class Leadership:
             request = Renew.of_one(request.id, "", table.keys.lease_tokens.get(request.lease, 0))
         if type(request) is Renew:
             self.requests += request.lease_count - 1
+            origin.tenant.requests += request.lease_count - 1
             origin.leases_in_flight += request.lease_count
             self.renewals.admit(table, Renewal(origin, request), receipt_us)
         elif type(request) is KeepAlive:
@@ -182,6 +197,7 @@ class Leadership:
         else:
             # The refusal of an admin command rests on the table, so it too waits for a round.
             self.pages += page_rows(request)
+            origin.tenant.pages += page_rows(request)
             self.reads.add(Read(origin, request, receipt_us))
 
     def _keep_alive(self, table: LockTable, read: Read, session_id: int) -> None:
@@ -260,10 +276,13 @@ class Leadership:
         if self._counters is not None:
             self._counters.operation(read.request.code, answer.status)
         self.requests -= 1
+        read.origin.tenant.requests -= 1
+        read.origin.tenant.pages -= page_rows(read.request)
         self._outbox.answers(read.origin, (answer,))
 
     def _renewal_done(self, renewal: Renewal, encoded: bytes | None) -> None:
         self.requests -= len(renewal.items)
+        renewal.origin.tenant.requests -= len(renewal.items)
         renewal.origin.leases_in_flight -= len(renewal.items)
         if encoded is None:
             self._outbox.answers(renewal.origin, [renewal.result()])
@@ -314,6 +333,7 @@ class Leadership:
                 requests += len(answers)
             self.sheddable -= group.sheddable
             self.requests -= len(answers)
+            group.settle()
             self._outbox.answers(group.origin, answers)
         if self._counters is not None:
             self._counters.answered_ok(acquires=acquires, releases=requests - acquires)
@@ -388,6 +408,7 @@ class Leadership:
                 if isinstance(hook, RenewItem):
                     self.renewals.give_up(hook, status)
             return
+        group.settle()
         answers = [_undecided(request, status) for request in group.requests]
         if self._counters is not None:
             self._counters.group(group.requests, answers)

@@ -119,7 +119,7 @@ class Renewals:
             self._start(table, renewal, receipt_us)
         else:
             later = _Later(renewal, receipt_us, self._handled_us)
-            self._later.add(renewal.origin, later, limits.RENEW_ITEMS_MAX)
+            self._later.add(renewal.origin, later, limits.RENEW_ITEMS_MAX, renewal.origin.tenant)
 
     def _start(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
         count = len(renewal.items)

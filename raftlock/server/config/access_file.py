@@ -27,6 +27,7 @@ from raftlock.server.config.access_fields import (
     texts_of,
     who_of,
 )
+from raftlock.server.config.access_quotas import quotas_of
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.toml_file import FILE_SIZE_MAX, parse
 from raftlock.server.config.watched_files import WatchedFiles
@@ -100,7 +101,7 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
     if not content:
         # A file is briefly empty while it is rewritten. Accepting that would disconnect every client with a key.
         raise wrong("the file", "it is empty")
-    only_known(content, ("keys", "jwt", "allow"), "the file", wrong)
+    only_known(content, ("keys", "jwt", "allow", "quota"), "the file", wrong)
     keys = content.get("keys", {})
     if not isinstance(keys, dict):
         raise wrong("keys", 'expected a table: write [keys], and below it NAME = "sha256:…"')
@@ -115,7 +116,7 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
                 raise wrong(f"keys.{name}", f"{owners[digest]} has the same key")
     rules = [_rule(rule, f"allow {number}", wrong) for number, rule in enumerate(allow, 1)]
     issuers = issuers_of(content, Path(where).parent, wrong)
-    return Access(owners, rules, issuers=issuers)
+    return Access(owners, rules, issuers=issuers, quotas=quotas_of(content, wrong))
 
 
 def _digest(raw: Any, place: str, wrong: Wrong) -> str:

@@ -26,7 +26,9 @@ from raftlock_wire.status import Status
 NEED_ATTACHED_SESSION = frozenset(
     {Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.ACQUIRE, Op.ACQUIRE_CLAIMS, Op.CANCEL}
 )
-NOT_TAKEN = frozenset({Status.NO_QUORUM, Status.OVERLOADED, Status.BAD_REQUEST})
+NOT_TAKEN = frozenset(
+    {Status.NO_QUORUM, Status.OVERLOADED, Status.BAD_REQUEST, Status.QUOTA_EXCEEDED}
+)
 SHOW_LOCKS = frozenset({Op.GET, Op.LIST, Op.DESCRIBE})
 MAY_BE_STALE = SHOW_LOCKS | {Op.READ_KEYS}
 ALWAYS_OK = frozenset(
@@ -231,6 +233,8 @@ class AnswerChecks:
         if told == (Status.OVERLOADED, False, ANY, "version"):
             what = "keys" if attempt.request[0] in SHOW_REVISION else "claims"
             self._world.saw(f"{what} are refused before the switch")
+        if told[0] == Status.QUOTA_EXCEEDED:
+            self._world.saw("a principal is over its quota")
         if told[0] != Status.BAD_REQUEST:
             return
         request = attempt.request

@@ -55,6 +55,7 @@ SAFETY: dict[str, str] = {
     "stale reads": "a stale read shows the state of the node that answers it",
     "history": "the history that clients observed is linearizable (guarantee 1)",
     "bounded queues": "every queue, window and budget stays within its limit (decision 16)",
+    "usage is exact": "the counts by which quotas are enforced match the table, once it has been counted",
     "budgets return": "answered requests are no longer counted as in flight (decision 16)",
 }
 """Exit code 129."""

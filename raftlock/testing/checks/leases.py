@@ -295,6 +295,9 @@ class LeaseChecks:
         }
         for origin in (*node.replica.clients.local.values(), *node.replica.clients.remote.values()):
             left["in flight"] = left.get("in flight", 0) + abs(origin.in_flight)
+            tenant = origin.tenant
+            if tenant.requests or tenant.logged or tenant.pages:
+                left[f"of {origin.principal!r}"] = 1
         if any(left.values()):
             raise Violation("budgets return", f"node {node.node_id} still counts {left}")
 

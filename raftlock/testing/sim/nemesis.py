@@ -12,6 +12,7 @@ from raftlock.testing.checks.deadlocks import on_certain_cycles
 from raftlock.testing.disks.faulty import FaultyDisk
 from raftlock.testing.sim.members import MemberChanges
 from raftlock.testing.sim.profiles import FAULTS_US, Fault
+from raftlock.testing.sim.quotas import TIGHT, set_quotas
 from raftlock.testing.sim.world.network import NetworkFaults
 from raftlock.testing.sim.world.node import WALL_START_US, SimNode
 from raftlock_wire.requests import ChangeSetting, Request, SetSettings
@@ -389,7 +390,15 @@ class Nemesis:
         self._members.replace_lost()
 
     def _quota(self, fault: Fault) -> None:
-        """Lower or raise the replicated limits, with the administrator's command if the version has it."""
+        """Lower or raise the replicated limits, with the administrator's command if the version has it.
+
+        Principals also get tight quotas for a while.
+        """
+        nodes = self._cluster.nodes.values()
+        set_quotas(nodes, TIGHT)
+        self._world.after(
+            _scale_us(fault.amount, 500_000, 4_000_000), lambda: set_quotas(nodes, None)
+        )
         leader = self._cluster.leader()
         if leader is None or leader.replica is None:
             return

@@ -162,6 +162,7 @@ SITUATIONS: tuple[str, ...] = (
     "OVERLOADED for the queue",
     "OVERLOADED for the disk",
     "a quota is exceeded",
+    "a principal is over its quota",
     "the table is full",
     "a cancel finds no room in the table",
     "a node's refusals come into the log",

@@ -274,13 +274,15 @@ class Nodes:
 
     # clients
 
-    def connect(self, node: int, *, greet: bool = True, gateway: bool = False) -> int:
+    def connect(
+        self, node: int, *, greet: bool = True, gateway: bool = False, principal: str = ""
+    ) -> int:
         """Open a connection, and say hello on it. Return its id."""
         self._next_id += 1
         conn_id = self._next_id
         self._inbox[conn_id] = []
         self._node_of[conn_id] = node
-        self.replicas[node].client_opened(conn_id, f"c{conn_id}", gateway=gateway)
+        self.replicas[node].client_opened(conn_id, f"c{conn_id}", principal, gateway=gateway)
         if greet:
             answer = self.ask(conn_id, (int(Op.HELLO), 1, 1, 1, None, None, "test"))
             assert answer[1:3] == (0, True), answer

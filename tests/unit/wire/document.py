@@ -53,9 +53,11 @@ class Answer(NamedTuple):
     names: tuple[str, ...]
 
     def names_of(self, count: int) -> tuple[str, ...]:
-        """Return the names for a message with so many elements. A last `forcing` or `activity` is optional."""
+        """Return the names for a message with so many elements. A last `forcing`, `activity` or `rate_max` is optional."""
         return (
-            self.names[:-1] if self.names[count:] in [("forcing",), ("activity",)] else self.names
+            self.names[:-1]
+            if self.names[count:] in [("forcing",), ("activity",), ("rate_max",)]
+            else self.names
         )
 
 

@@ -11,6 +11,7 @@ from unittest.mock import patch
 from raftlock.replica.admission.authorization import Access
 from raftlock.replica.admission.connections import goodbye
 from raftlock.replica.admission.principals import TokenVerdict
+from raftlock.replica.tenants.quotas import QuotaRule, Quotas
 from raftlock.server.identity.verifier import EXPIRED
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack
@@ -358,6 +359,18 @@ def _principals(r: Recorder) -> None:
     r.ask("renew by another principal", Op.RENEW, [("order:1", token)])
 
 
+def _quotas(r: Recorder) -> None:
+    session = r.session()
+    *_, token, rev = r.acquire("", (session, 0, 1), "order:1", ttl_ms=5_000)
+    limits = {"locks": 1, "ttl_ms": 10_000, "requests_per_second": 1}
+    quotas = Quotas([QuotaRule(frozenset({"*"}), limits)])
+    r.served.replicas[r.node].admission.quotas.configure(quotas)
+    r.acquire("acquire over the principal's quota", (session, 1, 1), "order:2", ttl_ms=5_000)
+    r.ask("change ttl over the principal's quota", Op.CHANGE_TTL, "order:1", token, 20_000, rev)
+    r.ask("", Op.GET, "free", False)
+    r.ask("get over the principal's rate", Op.GET, "free", False)
+
+
 def _members(r: Recorder) -> None:
     new = (2, f"{2:032x}")
     addresses = ("192.0.2.2:7411", "192.0.2.2:7401")
@@ -539,6 +552,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _backup: lambda: Recorder(version=9),
     _transfer: Recorder,
     _tokens: Recorder,
+    _quotas: Recorder,
 }
 
 

@@ -9,6 +9,7 @@ from raftlock_wire import limits
 from raftlock_wire.checks import FIELDS, check_request
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import Event, GrantState, ListBy, Op
+from raftlock_wire.quotas import RATE
 from raftlock_wire.status import Status
 from tests.unit.wire import document as doc
 from tests.unit.wire import vectors
@@ -168,7 +169,7 @@ _MEANING: dict[str, Callable[[Any], bool]] = {
     "cluster_id": lambda v: len(v) == 32,
     "cause": lambda v: " " not in v,
     "goodbye": lambda v: " " not in v,
-    "reason": lambda v: v in ("queue", "restore", "table_size", "version"),
+    "reason": lambda v: v in ("queue", "restore", "table_size", "version", RATE),
     "field": lambda v: " " not in v,
     "problem": lambda v: " " in v,
     "why": lambda v: " " in v,

@@ -1,6 +1,7 @@
 """`raftlock access`: creates API keys and inspects access files."""
 
 import difflib
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -10,6 +11,7 @@ from raftlock.cli.output import emit, printable, warn
 from raftlock.cli.params import Text, UserPath, json_option
 from raftlock.replica.admission.authorization import Access, Rights, digest_of
 from raftlock.replica.admission.principals import EVERYBODY, Issuer, is_pattern, issuer_and_subject
+from raftlock.replica.tenants.quotas import UNLIMITED, QuotaRule
 from raftlock.server.config.access_fields import problem_of_name
 from raftlock.server.config.access_file import new_key, read_access
 from raftlock.server.config.schema import ConfigError
@@ -57,7 +59,7 @@ def access_key(name: str, as_json: bool) -> None:
 @click.argument("file", type=UserPath(exists=True, dir_okay=False, path_type=Path))
 @json_option
 def access_show(file: Path, as_json: bool) -> None:
-    """Validate an access file and list its token issuers and each client's permissions.
+    """Validate an access file and list its token issuers and each client's permissions and quota.
 
     \b
     Examples:
@@ -73,9 +75,10 @@ def access_show(file: Path, as_json: bool) -> None:
     except ConfigError as error:
         raise click.UsageError(error.problem) from error
     issuers = {f"{issuer.prefix}*": issuer for issuer in access.issuers}
+    limited = {name for rule in _quota_rules(access) for name in rule.who} - {EVERYBODY}
     rights = {
         name: access.granted_to(name) if is_pattern(name) else access.rights(name)
-        for name in [*sorted({*access.names, *issuers}), EVERYBODY]
+        for name in [*sorted({*access.names, *issuers, *limited}), EVERYBODY]
     }
     described = {name: found._asdict() for name, found in rights.items()}
     lines = []
@@ -85,9 +88,24 @@ def access_show(file: Path, as_json: bool) -> None:
             lines += [f"  {printable(line)}" for line in _describe_issuer(issuers[name])]
             described[name]["jwt"] = issuers[name]._asdict()
         lines += [f"  {printable(line)}" for line in _describe(found)]
+        if limits := _limits_of(access, name):
+            lines.append(
+                "  quota   " + ", ".join(f"{key} {most:,}" for key, most in limits.items())
+            )
+            described[name]["quota"] = limits
     emit(as_json, described, "\n".join(lines))
     for warning in _likely_typos(access) + _names_without_effect(access):
         warn(warning)
+
+
+def _quota_rules(access: Access) -> Sequence[QuotaRule]:
+    return access.quotas.rules if access.quotas else ()
+
+
+def _limits_of(access: Access, name: str) -> dict[str, int]:
+    """Return the quota of a principal, or that of each principal that a pattern matches."""
+    quota = access.quotas.of(name) if access.quotas else UNLIMITED
+    return {field: most for field, most in quota._asdict().items() if most is not None}
 
 
 def _names_without_effect(access: Access) -> list[str]:
@@ -97,7 +115,9 @@ def _names_without_effect(access: Access) -> list[str]:
     """
     known = {"", "*", *(issuer.name for issuer in access.issuers)}
     warnings = []
-    for name in access.names:
+    for name in sorted(
+        {*access.names, *(n for rule in _quota_rules(access) for n in rule.who)} - {EVERYBODY}
+    ):
         issuer, _ = issuer_and_subject(name)
         if issuer not in known:
             warnings.append(f"a rule names {name!r}, but no [[jwt]] table has the name {issuer!r}")
@@ -115,7 +135,14 @@ def _likely_typos(access: Access) -> list[str]:
     """
     named = {name for rule in access.rules for name in rule.who}
     unnamed = {name.casefold(): name for name in sorted(access.key_owners - named)}
+    known = {*access.names, EVERYBODY}
+    limited = {name for rule in _quota_rules(access) for name in rule.who}
     return [
+        f"a quota names {name!r}, which has no key and no rule: did you mean {near!r}?"
+        for name in sorted(limited - known)
+        if not is_pattern(name) and not issuer_and_subject(name)[0]
+        for near in difflib.get_close_matches(name, sorted(known), 1, 0.8)
+    ] + [
         f"a rule names {name!r}, which has no key: did you mean {unnamed[near]!r}?"
         for name in sorted(named - access.key_owners)
         for near in difflib.get_close_matches(name.casefold(), unnamed, 1, 0.8)

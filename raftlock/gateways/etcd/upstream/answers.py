@@ -9,6 +9,7 @@ from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.rpc import Code, RpcError
 from raftlock.replica.admission.classify import DISK_FULL, QUEUE_FULL
 from raftlock.replica.admission.table_checks import OLD_VERSION
+from raftlock_wire import quotas
 from raftlock_wire import requests as r
 from raftlock_wire.answers import (
     Answer,
@@ -17,6 +18,8 @@ from raftlock_wire.answers import (
     LeaseState,
     NamedValues,
     Overloaded,
+    QuotaExceeded,
+    RateLimited,
 )
 from raftlock_wire.keys import (
     KeysAnswer,
@@ -74,6 +77,15 @@ def _decode_kept(message: Raw) -> Answer:
     return Answer(id=renewed.id, status=status)
 
 
+_decode_overloaded = Decoder(Overloaded).decode
+_decode_rate_limited = Decoder(RateLimited).decode
+
+
+def _decode_shed(message: Raw) -> Answer:
+    shed = _decode_overloaded(message)
+    return _decode_rate_limited(message) if shed.reason == quotas.RATE else shed
+
+
 type _Decode = Callable[[Raw], Answer]
 
 decode_rejection = Decoder(KeyRejected).decode
@@ -93,7 +105,8 @@ _ACCEPTED: Mapping[type[r.Request], _Decode] = {
 }
 _REFUSED: Mapping[int, _Decode] = {
     Status.REFUSED: Decoder(KeysRefused).decode,
-    Status.OVERLOADED: Decoder(Overloaded).decode,
+    Status.OVERLOADED: _decode_shed,
+    Status.QUOTA_EXCEEDED: Decoder(QuotaExceeded).decode,
     Status.BAD_REQUEST: Decoder(BadRequest).decode,
 }
 
@@ -133,6 +146,10 @@ def error_of(refusal: Answer) -> RpcError:
     match refusal:
         case KeysRefused(problem=problem):
             return _PROBLEMS[problem].error()
+        case RateLimited(reason=quota, limit=limit) | QuotaExceeded(quota=quota, limit=limit) if (
+            quota in quotas.NAMES
+        ):
+            return RpcError(Code.RESOURCE_EXHAUSTED, f"raftlock: {quotas.explain(quota, limit)}")
         case Overloaded(reason=reason):
             return _SHORTAGES.get(reason, Failure.TOO_MANY_REQUESTS).error()
         case KeyRejected():
@@ -152,7 +169,7 @@ def is_transient(refusal: Answer) -> bool:
     """Return whether an attempt had no effect, for a reason that usually passes within moments."""
     match refusal:
         case Overloaded(reason=reason):
-            return reason in (QUEUE_FULL, OLD_VERSION)
+            return reason in (QUEUE_FULL, OLD_VERSION, quotas.RATE)
         case BadRequest(field=field):
             # During an upgrade, the leader may be older than this node.
             return field == "code"

@@ -11,7 +11,6 @@ import {
   Deadlock,
   NotAcquired,
   OutcomeUnknown,
-  QuotaExceeded,
   Unavailable,
 } from "./errors.js";
 import {
@@ -26,6 +25,7 @@ import {
   Status,
   UPGRADE_NEEDED,
 } from "./protocol.js";
+import { quotaError } from "./quotas.js";
 
 /**
  * @typedef {import("./frames.js").Answer} Answer
@@ -224,6 +224,7 @@ export class Acquire {
       last?.why ?? last?.reason ?? last?.problem ?? (this.cluster.trouble || "no response");
     const error =
       this.stopReason ??
+      quotaError(last, this.label) ??
       new Unavailable(`${this.label}: ${needsUpgrade(last) ? UPGRADE_NEEDED : why}`);
     return nothingLeft ? { refused: error } : { cancel: error };
   }
@@ -254,13 +255,13 @@ export class Acquire {
   }
 
   /** @param {Answer} answer @returns {Error} */
-  #error({ status, field, problem, quota, quota_max, why }) {
+  #error(answer) {
+    const { status, field, problem, why } = answer;
     if (needsUpgrade({ status, field })) return new Unavailable(`${this.label}: ${UPGRADE_NEEDED}`);
     if (status === Status.BAD_REQUEST) return new BadRequest(field, problem);
     if (isForbidden({ status })) return forbidden({ status, why });
-    if (status === Status.QUOTA_EXCEEDED) {
-      return new QuotaExceeded(`${this.label}: the ${quota} quota of ${quota_max} is used up`);
-    }
+    const overQuota = quotaError(answer, this.label);
+    if (overQuota) return overQuota;
     return this.#reason(nameOf(Status, status).toLowerCase().replaceAll("_", " "));
   }
 

@@ -115,8 +115,17 @@ export class Unavailable extends RaftlockError {}
  */
 export class OutcomeUnknown extends RaftlockError {}
 
-/** A limit of the cluster or of the client has been reached. */
-export class QuotaExceeded extends RaftlockError {}
+/** A limit of the cluster, of this principal or of the client has been reached. */
+export class QuotaExceeded extends RaftlockError {
+  /** @param {string} message @param {{quota?: string, limit?: number}} [about] */
+  constructor(message, { quota, limit } = {}) {
+    super(message);
+    /** The limit's name, such as `principal_locks`, unless it is the client's own. */
+    this.quota = quota;
+    /** Its value. */
+    this.limit = limit;
+  }
+}
 
 /** The caller is not allowed to make this request. */
 export class Forbidden extends RaftlockError {}

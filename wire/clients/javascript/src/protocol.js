@@ -139,7 +139,7 @@ const { QUOTA_EXCEEDED, UNSUPPORTED_VERSION, REFUSED } = Status;
 const ANY_ANSWER = {
   [Status.NO_QUORUM]: ["why"],
   [Status.UNKNOWN]: [],
-  [Status.OVERLOADED]: ["retry_after_ms", "reason"],
+  [Status.OVERLOADED]: ["retry_after_ms", "reason", "rate_max"],
   [Status.BAD_REQUEST]: ["field", "problem"],
   [Status.UNAUTHENTICATED]: ["why"],
   [Status.FORBIDDEN]: ["why"],
@@ -168,6 +168,7 @@ export const OPTIONAL_FIELDS = new Set([
   "claim_limit",
   "names",
   "offer",
+  "rate_max",
 ]);
 
 /**
@@ -196,6 +197,7 @@ const ANSWERS = {
     [HELD]: ["rev", "ttl_ms"],
     ...NOT_THE_HOLDER,
     [ENDING]: [],
+    ...QUOTA,
   },
   [Op.RELEASE]: { [OK]: [], ...NOT_THE_HOLDER },
   [Op.CHECK]: { [OK]: ["rev"], [OFFERED]: ["rev"], ...NOT_THE_HOLDER },

@@ -1,6 +1,6 @@
 /** Requests that need no session: asking once, and reading pages of holders and waiters. */
 
-import { BadRequest, ClientClosed, QuotaExceeded, Unavailable } from "./errors.js";
+import { BadRequest, ClientClosed, Unavailable } from "./errors.js";
 import { limitOf, publicForcing, publicInfo } from "./infos.js";
 import {
   forbidden,
@@ -14,6 +14,7 @@ import {
   Status,
   UPGRADE_NEEDED,
 } from "./protocol.js";
+import { quotaError } from "./quotas.js";
 import { bool, checkRequest, int } from "./requests.js";
 
 /**
@@ -46,8 +47,7 @@ export function refusalOf(answer) {
   if (!answer) return undefined;
   if (isTooNew(answer)) return new TooNew(UPGRADE_NEEDED);
   if (answer.status === Status.BAD_REQUEST) return new BadRequest(answer.field, answer.problem);
-  if (answer.status === Status.QUOTA_EXCEEDED)
-    return new QuotaExceeded(`the ${answer.quota} quota of ${answer.quota_max} is used up`);
+  if (answer.status === Status.QUOTA_EXCEEDED) return quotaError(answer);
   return isForbidden(answer) ? forbidden(answer) : undefined;
 }
 
@@ -74,7 +74,7 @@ export async function ask(client, op, fields, typed = TYPED) {
   if (answer?.final) return answer;
   if (client.closed) throw new ClientClosed("the client was closed during the call");
   const why = needsUpgrade(last) ? UPGRADE_NEEDED : cluster.trouble || "no response";
-  throw new Unavailable(`the request timed out after ${timeout} ms: ${why}`);
+  throw quotaError(last) ?? new Unavailable(`the request timed out after ${timeout} ms: ${why}`);
 }
 
 /**

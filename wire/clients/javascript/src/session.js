@@ -4,6 +4,7 @@ import { randomBytes } from "node:crypto";
 import { Backoff, margin, renewalAt } from "./clock.js";
 import { BadRequest, QuotaExceeded, Unavailable } from "./errors.js";
 import { Event, forbidden, isForbidden, Limits, ListBy, Op, State, Status } from "./protocol.js";
+import { quotaError } from "./quotas.js";
 
 /** Events that end the wait of an acquire. @type {Set<number>} */
 const ENDS_WAIT = new Set([Event.OFFERED, Event.TIMEOUT, Event.DEADLOCK]);
@@ -71,11 +72,8 @@ export class Session {
       if (attempts > 1) session.keepAlive();
       return session;
     }
-    if (answer?.status === Status.QUOTA_EXCEEDED) {
-      throw new QuotaExceeded(
-        `cannot open a session: the ${answer.quota} quota of ${answer.quota_max} is used up`,
-      );
-    }
+    const overQuota = quotaError(answer, "cannot open a session");
+    if (overQuota) throw overQuota;
     if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
     if (answer && isForbidden(answer)) throw forbidden(answer);
     throw new Unavailable(`cannot open a session: ${cluster.trouble || "no response"}`);

@@ -9,6 +9,7 @@ import { BadRequest, ClientClosed, Forbidden, Unavailable } from "./errors.js";
 import { shareSignal } from "./options.js";
 import { Event, isTooNew, Op, Status } from "./protocol.js";
 import { refusalOf } from "./queries.js";
+import { quotaError } from "./quotas.js";
 import { checkRequest, resource } from "./requests.js";
 
 /** A node sends each watch an event every 5 s. After this long without any, it is presumed dead. */
@@ -169,7 +170,10 @@ export class Watches {
       if (signals.some((signal) => signal.aborted)) return undefined;
       rejected.throwIfAborted();
       if (clock.now() >= until)
-        throw new Unavailable(`cannot open a watch: ${cluster.trouble || "no response"}`);
+        throw (
+          quotaError(answer, "cannot open a watch") ??
+          new Unavailable(`cannot open a watch: ${cluster.trouble || "no response"}`)
+        );
     }
   }
 

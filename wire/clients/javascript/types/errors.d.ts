@@ -112,8 +112,17 @@ export declare class Unavailable extends RaftlockError {
  */
 export declare class OutcomeUnknown extends RaftlockError {
 }
-/** A limit of the cluster or of the client has been reached. */
+/** A limit of the cluster, of this principal or of the client has been reached. */
 export declare class QuotaExceeded extends RaftlockError {
+    /** The limit's name, such as `principal_locks`, unless it is the client's own. */
+    quota: string | undefined;
+    /** Its value. */
+    limit: number | undefined;
+    /** @param {string} message @param {{quota?: string, limit?: number}} [about] */
+    constructor(message: string, { quota, limit }?: {
+        quota?: string;
+        limit?: number;
+    });
 }
 /** The caller is not allowed to make this request. */
 export declare class Forbidden extends RaftlockError {
