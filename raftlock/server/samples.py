@@ -14,6 +14,7 @@ from raftlock.server.audit.threads import AuditThreads
 from raftlock.server.config.reload import Reloader
 from raftlock.server.data_dir import DataDir
 from raftlock.server.etcd.supervisor import GatewaySupervisor
+from raftlock.server.identity.gate import TokenGate
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.certificates import Certificates
 from raftlock.telemetry.counters import EVENTS, Counters
@@ -34,6 +35,7 @@ class MeteredNode(Protocol):
     meter: Meter
     certificates: Certificates
     reloader: Reloader
+    tokens: TokenGate
     runner: TimedRunner | None
     audit_threads: AuditThreads | None
     shipping: ShipperSupervisor | None

@@ -151,7 +151,7 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
     for name in names:
         fits = isinstance(name, str) and 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX
         if fits and not name.startswith(JWT_PRINCIPAL_PREFIX):
-            return name
+            return str(name)
     import hashlib  # slow to load, and clients never get here
 
     whole = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)

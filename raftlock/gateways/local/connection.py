@@ -135,6 +135,8 @@ class LocalConnection:
         """Why the connection was closed, or "" while it is open."""
         self._credentials_refused = False
         self._is_welcome = False
+        self._is_turned_away = False
+        """Whether the node refused the hello, and so has read nothing that followed it."""
         self._greeted = asyncio.Event()
         self.usable_until_s = math.inf
         """Shortly before the node closes the connection because its token expires."""
@@ -210,7 +212,9 @@ class LocalConnection:
 
     def _event(self, event: Array) -> None:
         if Pushed.from_array(event).code == Event.GOODBYE:
-            self.closed_because = Goodbye.from_array(event).text
+            goodbye = Goodbye.from_array(event)
+            self.closed_because = goodbye.text
+            self._is_turned_away = not self._is_welcome and goodbye.cause in ("hello", "refused")
             return
         self.dropped_events |= len(self._events) == EVENTS_MAX
         self._events.append(event)
@@ -232,8 +236,7 @@ class LocalConnection:
         while not self.closed_because:
             attempts += 1
             array = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
-            if self.closed_because and not self._is_welcome:
-                # The node reads nothing that follows a hello which it does not accept.
+            if self._is_turned_away:
                 break
             reply = None
             if array is not None:

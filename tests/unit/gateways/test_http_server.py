@@ -46,6 +46,7 @@ class BrokenNode:
         self.descriptors = Descriptors(files=1_024, tls=False)
         self.certificates = SimpleNamespace(for_clients=lambda: None, expiries_s={})
         self.reloader = SimpleNamespace(failed={})
+        self.tokens = SimpleNamespace(verifier=SimpleNamespace(rings={}), counts={})
         self.replica = None
         self.meter = Meter()
 

@@ -220,7 +220,7 @@ async def test_pings_and_resets_are_not_punished(toys):
         ("/toy/Put", b"\0\xff\xff\xff\xff", {}, 3),
         ("/toy/Put", prefixed(bytes(limits.REQUEST_SIZE_MAX + 1)), {}, 3),
         ("/toy/Put", prefixed(b""), {"grpc-timeout": "soon"}, 3),
-        ("/toy/Put", prefixed(b""), {"token": "k" * 2_000}, 16),
+        ("/toy/Put", prefixed(b""), {"token": "k" * 9_000}, 16),
         ("/toy/Keep", b"\0\0\0", {}, 13),
         ("/toy/Keep", prefixed(b"\xff"), {}, 13),
         ("/toy/Keep", b"\0\xff\xff\xff\xff", {}, 3),
