@@ -428,6 +428,8 @@ class Period(Record, kw_only=True):
     p50_us: int | None
     """The median duration of logged requests. None if there were none."""
     p99_us: int | None
+    full: str = ""
+    """What was out of space at its end, as in NODE_STATUS."""
 
 
 class MembersAndActivity(MemberList, kw_only=True):

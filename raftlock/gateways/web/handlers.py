@@ -78,7 +78,8 @@ class PageHandlers:
         """GET /web/view?…: the contents for the query of the page's own URL."""
         safety.require_own_page(request)
         renderer = await self._renderer()
-        visit, status, headers = None, int(HTTPStatus.OK), {}
+        visit, status = None, int(HTTPStatus.OK)
+        headers: dict[str, str] = {}
         try:
             visit = await begin(self._node, self._client, caller_of(request))
             template, values = await self._view(visit, query_of(request.rel_url.raw_query_string))

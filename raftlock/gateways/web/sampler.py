@@ -79,6 +79,7 @@ class Sampler:
                 expiries=now.expiries - last.expiries,
                 p50_us=requests.quantile(0.5),
                 p99_us=requests.quantile(0.99),
+                full=str(replica.status.report().get("full", "")),
             )
             counters.activity.append(led)
         else:

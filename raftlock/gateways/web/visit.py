@@ -82,6 +82,9 @@ class Visit:
         except InvalidCredentials, Overloaded:
             raise
         except NotServed as error:
+            if error.retry_after_ms:
+                # An overloaded leader has answered, so this node is not cut off.
+                raise
             self.why_cut_off = error.why
         self.now_us = time_ns() // 1_000
 

@@ -13,16 +13,22 @@ import pytest
 from raftlock.client import AsyncClient, Client
 from raftlock.replica.admission.authorization import digest_of
 from tests.e2e.conftest import Cluster
+from tests.issuer import AUDIENCE, ISSUER, Signer, jwks
 
-RULES = """
+RULES = f"""
 [[allow]]
 who = ["billing"]
 may = ["lock"]
 locks = ["billing/"]
 
 [[allow]]
-who = ["ops"]
+who = ["ops", "jwt:default:ann"]
 may = ["lock", "force"]
+
+[[jwt]]
+issuer = "{ISSUER}"
+audience = "{AUDIENCE}"
+jwks = "jwks.json"
 """
 KEYS = {name: f"raftlock_{name}_{'k' * 32}" for name in ("billing", "ops")}
 
@@ -32,6 +38,8 @@ class Site(Cluster):
 
     def __init__(self, folder):
         super().__init__(folder)
+        self.signer = Signer()
+        (folder / "jwks.json").write_text(jwks(self.signer))
         keys = [f'{name} = "sha256:{digest_of(key)}"' for name, key in KEYS.items()]
         (folder / "access.toml").write_text("\n".join(["[keys]", *keys, RULES]))
         for node_id in self.ids:

@@ -42,7 +42,9 @@ async def page(browser):
         yield await context.new_page()
     assert [text for text in problems if not text.startswith("Failed to load resource")] == []
     assert [
-        url for url in urls if not url.startswith("http://127.0.0.1:") or "raftlock_" in url
+        url
+        for url in urls
+        if not url.startswith("http://127.0.0.1:") or re.search("raftlock_|eyJ", url)
     ] == []
 
 
@@ -56,16 +58,17 @@ async def sign_in(page, site, query="", *, node_id=0):
 async def test_signing_in_and_out_in_two_tabs(site, page):
     await page.goto(site.http(site.follower))
     await expect(page.get_by_label("API key or JWT")).to_be_focused()
-    await page.keyboard.type("wrong\n")
-    await expect(page.locator("#refusal")).to_contain_text("Not accepted")
+    await page.keyboard.insert_text(site.signer.token(ttl=-3_600))
+    await page.keyboard.press("Enter")
+    await expect(page.locator("#refusal")).to_contain_text("expired")
 
-    await page.get_by_label("API key or JWT").fill(f"\ufeff {KEYS['billing']} ")
+    await page.get_by_label("API key or JWT").fill(f"\ufeff Bearer {site.signer.token()} ")
     await page.keyboard.press("Enter")
     await expect(page.locator("#nodes tbody tr")).to_have_count(3)
     await expect(page.locator(f"#node-{site.leader_id}")).to_contain_text("Leader")
     second = await page.context.new_page()
     await second.goto(f"{site.http(site.follower)}/?view=locks")
-    await expect(second.locator("#principal")).to_have_text("billing")
+    await expect(second.locator("#principal")).to_have_text("jwt:default:ann")
 
     await second.get_by_role("button", name="Sign out").click()
     for tab in (second, page):

@@ -45,6 +45,9 @@ def health(visit: Visit) -> Health:
     if visit.cluster is None:
         return Health("Cut off", "bad", list(_as_reached(visit)), notices, status)
     nodes = [_as_led(visit, member, status) for member in visit.cluster.members]
+    if status["role"] != "leader" and visit.cluster.activity and visit.cluster.activity[-1].full:
+        text = f"The leader is out of space ({visit.cluster.activity[-1].full}), and refuses new locks."
+        notices.append(("bad", text))
     voters = [node for node in nodes if node.role != "Learner"]
     up = sum(node.tone != "bad" for node in voters)
     if up < len(voters) and up <= len(voters) // 2 + 1:

@@ -77,11 +77,16 @@ def timeline(rows: list[Row], present: Description, now_us: int) -> Timeline:
             return _key(episode) in current or present.holder_count > len(present.holders)
         return _key(episode) in current or present.waiters > len(present.queue)
 
+    def place(episode: Episode) -> tuple[bool, bool, str]:
+        """Sort the queue above the holders, and those above what is over."""
+        is_current = _key(episode) in current
+        return is_current, is_current and isinstance(episode, Waiting), _began(episode)
+
     episodes = list(by_key.values())
     # The present holders are shown however many waits have begun since.
     holding = {str(info.token) for info in present.holders}
     episodes.sort(key=lambda one: (_key(one) in holding, _began(one)), reverse=True)
-    shown = sorted(episodes[:SHOWN], key=_began, reverse=True)
+    shown = sorted(episodes[:SHOWN], key=place, reverse=True)
     spans = [_span(one, now_us if may_go_on(one) else None) for one in shown]
     times = [span.since_us - span.waited_us for span in spans if span.since_us]
     times += [span.until_us for span in spans if span.until_us]
@@ -116,7 +121,7 @@ def _span(episode: Episode, now_us: int | None) -> Span:
     if episode.end != ends.OPEN:
         end, tone = _ENDS[episode.end]
     elif now_us is None:
-        end, tone = "Ended; record not read yet", "plain"
+        end, tone = "Ended", "plain"
     else:
         end, tone = ("Holding", "good") if isinstance(episode, Holding) else ("Waiting", "plain")
         until_us = max(now_us, since_us or 0)
