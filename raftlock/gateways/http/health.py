@@ -51,7 +51,7 @@ class NodeHandlers:
         if replica is None:
             raise Problem(
                 "unavailable",
-                "this node has no cluster yet: run `raftlock bootstrap` or `raftlock members add`",
+                "this node has no cluster yet: it waits for its `peers`, `raftlock bootstrap` or `raftlock members add`",
             )
         if self._node.draining:
             raise Problem("unavailable", "this node is being stopped")

@@ -95,13 +95,12 @@ async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatu
 def table(rows: list[dict[str, Any]]) -> str:
     """Return the rows as aligned lines, however long an address is."""
     lines: list[tuple[str, ...]] = [COLUMNS]
-    # If other nodes already have a cluster, bootstrapping would create a second one.
-    join_command = "members add" if any(row["id"] is not None for row in rows) else "bootstrap"
+    advice = "raftlock members add" if any(row["id"] is not None for row in rows) else "see its log"
     for row in rows:
         names = ("id", "address", "role", "term", "commit_index", "applied_index")
         cells = ["-" if row[name] is None else str(row[name]) for name in names]
         preference = _PREFERENCES.get(row.get("leader_preference") or "", "")
-        lines.append((*cells, _health(row, join_command) + preference))
+        lines.append((*cells, _health(row, advice) + preference))
     widths = [max(len(line[i]) for line in lines) for i in range(len(COLUMNS) - 1)]
     aligned = [
         "  ".join(
@@ -157,7 +156,7 @@ def _why_no_leader(rows: list[dict[str, Any]]) -> str:
     return f"no node can be reached ({UNREACHED_HINT})"
 
 
-def _health(row: dict[str, Any], join_command: str) -> str:
+def _health(row: dict[str, Any], advice: str) -> str:
     if row.get("draining"):
         return click.style("draining", fg="yellow")
     if row["healthy"] and row["full"]:
@@ -177,7 +176,7 @@ def _health(row: dict[str, Any], join_command: str) -> str:
     if row["role"] == "removed":
         return click.style("removed from the cluster", fg="yellow")
     if row["problem"] == NO_CLUSTER:
-        return click.style(f"no cluster yet: raftlock {join_command}", fg="yellow")
+        return click.style(f"no cluster yet: {advice}", fg="yellow")
     known = row["id"] is not None
     return click.style("no leader" if known else f"unreachable: {row['problem']}", fg="red")
 

@@ -54,7 +54,7 @@ def test_a_row_says_why_a_node_does_not_answer(answer: bytes | None, says: str) 
         text = raftlock("status", *flags)
         values = json.loads(raftlock("status", "--json", *flags).stdout)
 
-    shown = "no cluster yet: raftlock bootstrap" if says == NO_CLUSTER else f"unreachable: {says}"
+    shown = "no cluster yet: see its log" if says == NO_CLUSTER else f"unreachable: {says}"
     assert text.stdout.splitlines()[1].endswith(shown)
     assert values["nodes"][0]["problem"] == says
 
@@ -136,7 +136,7 @@ def test_healthcheck_says_the_address_once() -> None:
     assert result.exit_code == 1
     assert result.stderr.count(address) == 1
     assert result.stderr.startswith(
-        f"raftlock: {address}: {NO_CLUSTER} (form a cluster with `raftlock bootstrap`"
+        f"raftlock: {address}: {NO_CLUSTER} (a node with `peers` logs what it waits for"
     )
 
 
