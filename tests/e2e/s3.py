@@ -19,6 +19,7 @@ from tests.tools import unavailable
 
 _RUN = f"raftlock-test-{uuid4().hex[:8]}-"
 _numbers = count(1)
+_STARTED = pytest.StashKey[S3Store]()
 moto_only = pytest.mark.parametrize("store", ["moto"], indirect=True)
 """For a test of what a small real store lacks."""
 
@@ -64,15 +65,8 @@ def new_bucket(store: Store, *, make: bool = True) -> str:
     return bucket
 
 
-@pytest.fixture(scope="module")
-def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Store]:
-    """A real store that the tests of a module may pause and stop, with its keys in the environment."""
-    program = os.environ.get(SERVER)
-    if not program:
-        unavailable(f"{SERVER} names no S3 store")
-    if runs_already(program):
-        pytest.skip(f"{SERVER} names a store that runs already: this test needs one of its own")
-    store = S3Store(program, tmp_path_factory.mktemp("s3") / "store")
+def _start(program: str, folder: Path) -> S3Store:
+    store = S3Store(program, folder)
     # The first start installs the store: the system's packages are installed by one process at a time.
     with (Path(tempfile.gettempdir()) / "raftlock-test-s3").open("w") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
@@ -82,13 +76,30 @@ def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Store]:
             with suppress(OSError):
                 store.do("stop")
             unavailable(f"the S3 store does not start: {error}")
+    return store
+
+
+@pytest.fixture(scope="module")
+def s3(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Store]:
+    """A real store, with its keys in the environment. A test that pauses or stops it must restore it.
+
+    It takes long to start, so mark modules with `xdist_group("s3")`: one worker's modules share it.
+    """
+    program = os.environ.get(SERVER)
+    if not program:
+        unavailable(f"{SERVER} names no S3 store")
+    if runs_already(program):
+        pytest.skip(f"{SERVER} names a store that runs already: this test needs one of its own")
+    # Not a session fixture: pytest would set that up again for each module that imports it.
+    if _STARTED not in pytestconfig.stash:
+        started = pytestconfig.stash[_STARTED] = _start(
+            program, tmp_path_factory.mktemp("s3") / "store"
+        )
+        pytestconfig.add_cleanup(lambda: started.do("stop"))
     with pytest.MonkeyPatch.context() as environment:
         for name, value in KEYS.items():
             environment.setenv(name, value)
-        try:
-            yield store
-        finally:
-            store.do("stop")
+        yield pytestconfig.stash[_STARTED]
 
 
 @pytest.fixture(params=["moto", "real"])

@@ -27,7 +27,7 @@ from tests.e2e.scrape import settled
 from tests.e2e.test_audit import fill, wait_for
 from tests.unit.audit.ship_kit import FEW, MemoryTier, contents, files_of_days, node
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("ship"), pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("s3"), pytest.mark.slow]
 __all__ = ["moto", "s3", "store"]
 TWO_DAYS = files_of_days(length=110)
 

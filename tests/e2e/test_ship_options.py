@@ -24,7 +24,7 @@ from tests.e2e.moto_store import moto
 from tests.e2e.s3 import Store, moto_only, new_bucket, s3, store
 from tests.unit.audit.ship_kit import files_of_days, node
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("ship_options"), pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("s3"), pytest.mark.slow]
 __all__ = ["moto", "s3", "store"]
 MIB = 1 << 20
 TWO_DAYS = files_of_days(length=110)

@@ -16,7 +16,7 @@ from tests.e2e.s3 import Store, moto_only, s3, store
 from tests.e2e.test_ship import Place, data_of, ok
 from tests.unit.audit.ship_kit import files_of_days
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("verify_bucket"), pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("s3"), pytest.mark.slow]
 __all__ = ["moto", "s3", "store"]
 SEGMENTS = files_of_days(length=7, step_us=12 * HOUR_US)
 """Two on each of three days."""
