@@ -21,8 +21,13 @@ from raftlock.testing.sim.world.world import World
 
 SEEDS = (
     "import sys; from raftlock.testing.sim.run import run_seed\n"
-    "for profile in sys.argv[1:]: print(run_seed(26, profile).trace_hash)"
+    "for profile in sys.argv[1:]:\n"
+    "    result = run_seed(26, profile)\n"
+    "    assert (result.failure, result.granted > 0) == ('', True), result\n"
+    "    print(result.trace_hash)"
 )
+REPEATED = {"everything", "versions"}
+"""The profiles that `test_a_seed_decides_a_run` runs and checks anyway."""
 BY_HASH = (
     "import sys; from raftlock.testing.mutants.planting import Edit, Mutant, planted\n"
     "edit = Edit('raftlock.testing.sim.world.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
@@ -40,12 +45,13 @@ def traces(script: str, hash_seed: str, *profiles: str) -> list[str]:
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True,
         text=True,
-        check=True,
+        check=False,
     )
+    assert done.returncode == 0, done.stderr
     return done.stdout.split()
 
 
-@pytest.mark.parametrize("profile", sorted(PROFILES))
+@pytest.mark.parametrize("profile", sorted(PROFILES.keys() - REPEATED))
 @pytest.mark.slow
 def test_a_seed_breaks_no_promise(profile: str) -> None:
     """A run of each profile ends without a violation, and drains."""
