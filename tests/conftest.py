@@ -4,6 +4,7 @@ import gc
 import os
 import signal
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
@@ -31,7 +32,32 @@ for name in [name for name in os.environ if name.startswith("RAFTLOCK_")]:
         del os.environ[name]
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option with which CI runs no test twice."""
+    parser.addoption(
+        "--skip-quick-in",
+        action="append",
+        default=[],
+        metavar="FOLDER",
+        help="in FOLDER, run only the slow tests and the property tests",
+    )
+
+
+# Last, because Hypothesis marks the property tests in the same hook.
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Check the collected tests, and apply --skip-quick-in."""
+    refuse_shared_ids(items)
+    folders = tuple(f"{Path(folder).resolve()}{os.sep}" for folder in config.option.skip_quick_in)
+    kept, dropped = [], []
+    for item in items:
+        is_quick = not (item.get_closest_marker("slow") or item.get_closest_marker("hypothesis"))
+        (dropped if is_quick and str(item.path).startswith(folders) else kept).append(item)
+    config.hook.pytest_deselected(items=dropped)
+    items[:] = kept
+
+
+def refuse_shared_ids(items: list[pytest.Item]) -> None:
     """Refuse tests that share an id: xdist runs one of them, and says nothing of the others."""
     counts = Counter(item.nodeid for item in items)
     shared = [f"{count} tests have the id {name}" for name, count in counts.items() if count > 1]

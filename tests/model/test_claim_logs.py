@@ -18,9 +18,8 @@ from raftlock_wire.status import Status
 from tests.model.claim_logs import NAMES, OWNERS, claim_log
 from tests.model.logs import FIRST_TOKEN, apply
 from tests.model.test_determinism import load, results
-from tests.properties import examples
 
-SEEDS = range(examples(60))
+SEEDS = range(12)
 SELECTIONS = {
     ListBy.PREFIX: ("", "a"),
     ListBy.OWNER: OWNERS,

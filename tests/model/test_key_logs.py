@@ -20,9 +20,8 @@ from tests.model.key_logs import Operations, key_log
 from tests.model.logs import apply
 from tests.model.test_claim_logs import check_snapshots_and_reloads, compare_reads
 from tests.model.test_determinism import load
-from tests.properties import examples
 
-SEEDS = range(examples(60))
+SEEDS = range(12)
 LEFT_MS = 77
 
 

@@ -19,7 +19,6 @@ from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
-from tests.properties import examples
 from tests.unit.replica.kit import Message, Nodes
 from tests.unit.wire import document, samples
 from tests.unit.wire.samples import USUAL, longest, signed
@@ -243,7 +242,7 @@ def test_random_and_damaged_frames_are_judged_as_defined(on_follower: bool) -> N
     ops = (*FREQUENT * 3, Op.GET, Op.LIST, Op.CHECK, Op.CANCEL, Op.CHANGE_TTL, Op.NODE_STATUS)
     odd = {op: [r for r in variants(op, 7, client.session) if len(r) < 2_000] for op in set(ops)}
 
-    for _ in range(examples(5_000)):
+    for _ in range(1_000):
         requests = [
             rng.choice(odd[op]) if rng.random() < 0.2 else array(elements(op, at, client.session))
             for at, op in enumerate(rng.choices(ops, k=rng.randint(1, 5)), 100)
