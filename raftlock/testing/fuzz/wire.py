@@ -78,6 +78,9 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (27, 27, 1, True, "order:", None),
     (27, 27, 1, False, "order:1", ("c" * 32, 900, 2)),
     (28, 28, 1, True),
+    (29, 29, 2, 1, "kernel update"),
+    (30, 30, "192.0.2.4:7411"),
+    (31, 31, ""),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(
