@@ -13,6 +13,9 @@ from tests.properties import register_profiles
 
 register_profiles()
 
+# `make helm-test` runs these. They need a Kubernetes control plane and a container engine.
+collect_ignore = ["helm"]
+
 # Property tests build many lock tables. At the default threshold, collecting takes a third of their time.
 gc.set_threshold(50_000)
 

@@ -80,6 +80,7 @@ nav:
       - Operations: operations.md
       - Load balancers: load-balancers.md
       - Backups and recovery: backups.md
+      - Kubernetes: kubernetes.md
       - Security: security.md
       - Identity with JWTs: identity.md
       - Monitoring: monitoring.md

@@ -133,7 +133,7 @@ restore:
   existingClaim: ""
   # The longest TTL that any client uses. The restored cluster grants no locks for this long.
   longestTtl: 24h
-  # More options of `raftlock recover`, such as [--old-stopped-at=20m].
+  # More options of `raftlock recover`, such as [--token-floor=1799497231165051].
   extraArgs: []
 
 # Only the nodes can reach the peer port.

@@ -47,8 +47,9 @@ spec:
           maxSkew: 1
           {{- if eq $mode "required" }}
           whenUnsatisfiable: DoNotSchedule
-          # Without a minimum, all pods could share the only zone or host that has machines at the moment.
-          minDomains: {{ if eq $key "kubernetes.io/hostname" }}{{ $.Values.replicas }}{{ else }}{{ min 3 $.Values.replicas }}{{ end }}
+          # Without a minimum, all pods could share the only zone or host that exists at the moment. Seven is the most
+          # replicas, so each pod gets its own host; it does not require seven hosts.
+          minDomains: {{ if eq $key "kubernetes.io/hostname" }}7{{ else }}3{{ end }}
           {{- else }}
           whenUnsatisfiable: ScheduleAnyway
           {{- end }}

@@ -1,0 +1,290 @@
+"""The life of one release, as docs/kubernetes.md tells it, with its pods in containers. The tests run in order."""
+
+import os
+import socket
+import ssl
+
+import httpx
+import pytest
+
+from deploy.cluster import wait_for
+from deploy.engine import NoEngine, working_engine
+from raftlock.testing.s3_store import KEYS, REGION
+from tests.e2e.moto_store import moto  # noqa: F401
+from tests.helm.kubelet import Kubelet
+from tests.helm.namespace import Namespace, example
+from tests.tools import unavailable
+
+DOMAIN = "raftlock-nodes.locks.svc.cluster.local"
+SERVICE = "raftlock.locks.svc"
+STORE = {"region": REGION, "endpoint": "http://s3:9000", "credentialsSecret": "s3"}
+
+
+class Release:
+    def __init__(self, namespace, kubelet, values):
+        self.namespace = namespace
+        self.kubelet = kubelet
+        self.values = values
+
+    def upgrade(self, *options, **changes):
+        self.values |= changes
+        self.namespace.helm("upgrade", *options, **self.values)
+
+    def pod(self, node_id):
+        return self.kubelet.pods[f"raftlock-{node_id}"]
+
+    def wait(self, condition, what):
+        def checked():
+            self.kubelet.check()
+            return condition()
+
+        wait_for(checked, what)
+
+    def wait_for_pods(self, *node_ids, probe="readinessProbe"):
+        def passes(node_id):
+            pod = self.kubelet.pods.get(f"raftlock-{node_id}")
+            is_running = pod and pod.phase == "Running" and not pod.deleted.is_set()
+            return (
+                is_running
+                and f"{pod.address} {pod.name}." in self.kubelet.hosts
+                and pod.passes(probe)
+            )
+
+        self.wait(lambda: all(map(passes, node_ids)), f"pods {node_ids} pass their {probe}")
+
+    def run_to_end(self, prefix):
+        """Wait for the pod whose name has this prefix, and return its output."""
+
+        def ended():
+            pods = list(self.kubelet.pods.values())
+            return [p for p in pods if p.name.startswith(prefix) and p.exit_code is not None]
+
+        self.wait(ended, f"{prefix} has ended")
+        pod = ended()[0]
+        assert pod.exit_code == 0, self.kubelet.logs(pod)
+        return self.kubelet.logs(pod)
+
+    @property
+    def key(self):
+        return self.namespace.secret("raftlock-admin-key")["key"]
+
+    def admin(self, *words):
+        """The manual's shell function."""
+        command = ("raftlock", "--access-key-file", "/dev/stdin", *words)
+        done = self.kubelet.exec("raftlock-1", *command, text=self.key)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def add(self, *node_ids):
+        self.wait_for_pods(1, *node_ids, probe="livenessProbe")
+        for node_id in node_ids:
+            self.admin(
+                "members", "add", f"raftlock-{node_id}.{DOMAIN}:7411", "--promote", "--reason=test"
+            )
+
+    def tls(self):
+        ca = self.namespace.get("configmaps", "raftlock-ca")["data"]["ca.crt"]
+        return ssl.create_default_context(cadata=ca)
+
+    def request(self, node_id, path, body=None, *, port=7421, key=None):
+        """Ask one pod, as a client of the Service would."""
+        with httpx.Client(verify=self.tls(), trust_env=False, timeout=30) as client:
+            return client.request(
+                "POST" if body else "GET",
+                f"https://{self.pod(node_id).address}:{port}{path}",
+                json=body,
+                headers={"Authorization": f"Bearer {key}"} if key else {},
+                extensions={"sni_hostname": SERVICE},
+            )
+
+    def acquire(self, node_id, name, key):
+        wish = {"resourceId": name, "clientId": "test", "ttl": 600}
+        return self.request(node_id, "/api/v1/locks/acquire", wish, key=key)
+
+    def status(self, node_id):
+        return self.request(node_id, "/statusz").json()
+
+    def certificate(self, node_id, port):
+        with (
+            socket.create_connection((self.pod(node_id).address, port)) as plain,
+            self.tls().wrap_socket(plain, server_hostname=SERVICE) as secure,
+        ):
+            return ssl.DER_cert_to_PEM_cert(secure.getpeercert(binary_form=True))
+
+
+@pytest.fixture(scope="module")
+def release(control_plane, moto, tmp_path_factory):  # noqa: F811
+    if os.geteuid():
+        unavailable("giving volumes to the pods' group needs root")
+    try:
+        engine = working_engine()
+    except NoEngine as error:
+        unavailable(str(error))
+    if not (image := os.environ.get("HELM_TEST_IMAGE")):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("IMAGE_EXTRAS", "audit")
+            engine.build(image := "raftlock-helm-test:latest")
+    repository, _, tag = image.rpartition(":")
+
+    namespace = Namespace(control_plane, "locks")
+    namespace.create("secrets", {"metadata": {"name": "s3"}, "stringData": KEYS})
+    for bucket in ("audit", "backups"):
+        moto.client().create_bucket(Bucket=bucket)
+    access = example("tokens.yaml")["access"]
+    access["file"] = access["file"].replace(":billing:", ":locks:")
+    values = {
+        "image": {"repository": repository, "tag": tag},
+        "access": access,
+        "etcd": {"enabled": True},
+        "audit": {"store": "s3://audit/prod", **STORE},
+        "backup": {"enabled": True, "store": "s3://backups/prod", **STORE},
+        "drainSeconds": 1,
+        "minReadySeconds": 0,
+    }
+    kubelet = Kubelet(namespace, engine, image, tmp_path_factory.mktemp("kubelet"))
+    try:
+        kubelet.start()
+        kubelet.expose("kubernetes.default.svc", 443, control_plane.port)
+        kubelet.expose("s3", 9000, httpx.URL(moto.endpoint).port)
+        namespace.helm("install", **values)
+        yield Release(namespace, kubelet, values)
+    finally:
+        kubelet.stop()
+
+
+@pytest.fixture(autouse=True)
+def logs_on_failure(request, release):
+    failed_before = request.session.testsfailed
+    yield
+    if request.session.testsfailed > failed_before:
+        for pod in list(release.kubelet.pods.values()):
+            print(f"--- {pod.name}\n{release.kubelet.logs(pod)[-4000:]}")  # noqa: T201
+
+
+def test_the_cluster_forms_by_itself_and_grants_locks_only_with_a_key(release):
+    release.wait_for_pods(1, 2, 3)
+    assert release.admin("lock", "demo", "--", "echo", "locked") == "locked\n"
+    assert release.kubelet.exec("raftlock-1", "raftlock", "status").returncode == 0
+    assert release.acquire(2, "demo", key=None).status_code in (401, 403)
+    assert (
+        release.acquire(
+            2, "demo", release.namespace.secret("raftlock-backup-key")["key"]
+        ).status_code
+        == 403
+    )
+    assert release.request(3, "/v3/kv/put", {"key": "a2V5"}, port=2379).is_client_error
+    release.request(3, "/v3/kv/put", {"key": "a2V5"}, port=2379, key=release.key).raise_for_status()
+
+
+def test_a_pod_takes_a_lock_with_its_service_account_token(release):
+    pod = example("client.yaml")
+    pod["spec"]["containers"][0]["image"] = "{repository}:{tag}".format(**release.values["image"])
+    release.namespace.create("pods", pod)
+    assert release.run_to_end("invoices") == "locked\n"
+    for_the_api_server = release.namespace.kubectl("create", "token", "default").strip()
+    assert release.acquire(1, "billing/x", for_the_api_server).status_code == 401
+
+
+def test_the_backup_job_writes_to_the_store(release, moto):  # noqa: F811
+    release.namespace.kubectl("create", "job", "backup-now", "--from=cronjob/raftlock-backup")
+    release.run_to_end("backup-now")
+    (found,) = moto.client().list_objects_v2(Bucket="backups")["Contents"]
+    assert found["Key"].startswith("prod/raftlock-")
+
+
+def test_rotated_secrets_are_reloaded_without_a_restart(release):
+    pods, old_key = [release.pod(n) for n in (1, 2, 3)], release.key
+    old_certificate = release.certificate(1, 7401)
+    release.namespace.kubectl("delete", "secret", "raftlock-admin-key")
+    release.upgrade(tls={"serial": 2})
+    certificate = release.namespace.secret("raftlock-tls")["tls.crt"]
+    assert certificate != old_certificate
+    for n in (1, 2, 3):
+        for port in (7401, 7421, 2379):
+            release.wait(
+                lambda n=n, port=port: release.certificate(n, port) == certificate, "reloaded"
+            )
+        release.wait(lambda n=n: release.acquire(n, f"new/{n}", release.key).is_success, "new key")
+        assert release.acquire(n, "old", old_key).status_code == 401
+    assert [release.pod(n) for n in (1, 2, 3)] == pods
+
+
+def test_the_audit_log_reaches_its_store(moto):  # noqa: F811
+    store = moto.client()
+    # The shipper has the lowest priority, so on a busy machine it is the last to run.
+    wait_for(lambda: store.list_objects_v2(Bucket="audit")["KeyCount"], "an object is shipped", 280)
+
+
+def test_a_rolling_update_keeps_locks_while_every_pod_changes_its_address(release):
+    token = release.acquire(1, "kept", release.key).json()["lockToken"]
+    before = [release.pod(n) for n in (1, 2, 3)]
+    release.upgrade("--wait", leaderPreference={"prefer": [2]}, audit={})
+    release.wait_for_pods(1, 2, 3)
+    assert [pod.exit_code for pod in before] == [0, 0, 0]
+    assert not {pod.address for pod in before} & {release.pod(n).address for n in (1, 2, 3)}
+    release.admin("check", "kept", f"--token={token}")
+    release.wait(lambda: release.status(2)["role"] == "leader", "the preferred node leads")
+
+
+def test_without_a_quorum_a_pod_is_live_but_not_ready_and_cannot_be_evicted(release):
+    with release.kubelet.paused(release.pod(2), release.pod(3)):
+        release.wait(lambda: not release.pod(1).is_ready, "pod 1 is not ready")
+        assert release.pod(1).passes("startupProbe")
+        assert release.pod(1).passes("livenessProbe")
+        budget = lambda: release.namespace.get("poddisruptionbudgets", "raftlock")["status"]  # noqa: E731
+        release.wait(lambda: budget()["currentHealthy"] < 2, "the budget is used up")
+        eviction = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": "raftlock-1"},
+        }
+        with pytest.raises(httpx.HTTPStatusError, match="429"):
+            release.namespace.create("pods/raftlock-1/eviction", eviction)
+    release.wait_for_pods(1, 2, 3)
+
+
+def test_a_pod_with_a_new_volume_waits_until_it_is_added_again(release):
+    cluster_id = release.status(1)["cluster_id"]
+    release.admin("members", "remove", "3", "--reason=volume lost")
+    release.namespace.kubectl("delete", "pvc", "data-raftlock-3", "--wait=false")
+    release.namespace.kubectl("delete", "pod", "raftlock-3")
+    release.wait_for_pods(3, probe="livenessProbe")
+    assert release.status(3)["cluster_id"] is None
+    release.add(3)
+    release.wait_for_pods(3)
+    assert release.status(3)["cluster_id"] == cluster_id
+
+
+def test_scaling_up_and_down_restarts_no_pod(release):
+    pods = [release.pod(n) for n in (1, 2, 3)]
+    release.upgrade(replicas=5)
+    release.add(4, 5)
+    release.wait_for_pods(4, 5)
+    for node_id in "54":
+        release.admin("members", "remove", node_id, "--reason=shrink")
+    release.upgrade(replicas=3)
+    release.wait(
+        lambda: release.pod(4).exit_code == release.pod(5).exit_code == 0, "two pods ended"
+    )
+    assert [member["id"] for member in release.status(1)["members"]] == [1, 2, 3]
+    assert [release.pod(n) for n in (1, 2, 3)] == pods
+
+
+def test_a_restore_keeps_etcd_keys_and_raises_tokens(release, moto):  # noqa: F811
+    namespace = release.namespace
+    token = release.acquire(1, "last", release.key).json()["lockToken"]
+    (backup,) = moto.client().list_objects_v2(Bucket="backups")["Contents"]
+    namespace.uninstall()
+    namespace.kubectl("wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=node")
+    release.values |= {"persistence": {"name": "restored"}}
+    restore = {"from": f"s3://backups/{backup['Key']}", "longestTtl": "1s"}
+    namespace.helm("install", restore=restore, **release.values)
+    release.run_to_end("raftlock-restore")
+    namespace.kubectl("wait", "--for=condition=complete", "job/raftlock-restore")
+    release.upgrade()
+    release.add(2, 3)
+    release.wait_for_pods(1, 2, 3)
+    assert release.acquire(3, "last", release.key).json()["lockToken"] > token
+    found = release.request(2, "/v3/kv/range", {"key": "a2V5"}, port=2379, key=release.key)
+    assert found.json()["count"] == "1"
+    assert "data-raftlock-1" in namespace.all("persistentvolumeclaims")

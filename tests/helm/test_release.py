@@ -1,0 +1,131 @@
+"""Installs and upgrades on a real API server, without running the pods."""
+
+import hashlib
+import json
+import shutil
+import subprocess
+import tomllib
+
+import pytest
+import yaml
+from cryptography import x509
+
+from deploy.cluster import wait_for
+from deploy.engine import ROOT
+from tests.helm import pod_files
+from tests.helm.control_plane import Refused
+from tests.helm.namespace import example
+from tests.tools import unavailable
+
+KEPT = ("raftlock-ca", "raftlock-tls", "raftlock-admin-key")
+
+
+def secrets(namespace):
+    return {name: namespace.secret(name) for name in KEPT}
+
+
+def pod_template(namespace):
+    return namespace.get("statefulsets", "raftlock")["spec"]["template"]
+
+
+def test_secrets_survive_upgrades_scaling_and_a_reinstall(namespace):
+    spread = example("values.yaml")["spread"]
+    namespace.helm("install", spread=spread)
+    first, template = secrets(namespace), pod_template(namespace)
+    namespace.helm("upgrade", spread=spread, replicas=5)
+    assert secrets(namespace) == first
+    assert pod_template(namespace) == template
+    namespace.uninstall()
+    namespace.helm("install")
+    assert secrets(namespace) == first
+
+
+def test_new_names_get_a_certificate_from_the_same_ca(namespace):
+    namespace.helm("install")
+    before = namespace.secret("raftlock-tls")
+    namespace.helm("upgrade", tls={"extraNames": ["locks.example.com", "192.0.2.1"]})
+    after = namespace.secret("raftlock-tls")
+    assert after["ca.crt"] == before["ca.crt"]
+    certificate = x509.load_pem_x509_certificate(after["tls.crt"].encode())
+    certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(before["ca.crt"].encode()))
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert "locks.example.com" in names.get_values_for_type(x509.DNSName)
+    assert "192.0.2.1" in map(str, names.get_values_for_type(x509.IPAddress))
+
+
+def test_upgrades_that_would_break_the_cluster_are_refused(namespace):
+    namespace.helm("install")
+    with pytest.raises(Refused, match="The members know each other under"):
+        namespace.helm("upgrade", fullnameOverride="other")
+    with pytest.raises(Refused, match="would stop this cluster"):
+        namespace.helm("upgrade", **example("restore.yaml"))
+    namespace.kubectl("delete", "secret", "raftlock-ca")
+    with pytest.raises(Refused, match="raftlock-ca is missing"):
+        namespace.helm("upgrade")
+
+
+def test_a_restore_takes_no_old_volume_and_must_succeed_before_nodes_start(namespace):
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    namespace.create(
+        "persistentvolumeclaims", {"metadata": {"name": "data-raftlock-2"}, "spec": claim}
+    )
+    with pytest.raises(Refused, match="the claim data-raftlock-2 exists"):
+        namespace.helm("install", restore=example("restore.yaml")["restore"])
+    namespace.helm("install", **example("restore.yaml"))
+    assert namespace.get("statefulsets", "raftlock")["spec"]["replicas"] == 0
+    with pytest.raises(Refused, match="The restore has not succeeded"):
+        namespace.helm("upgrade", persistence={"name": "restored"})
+
+
+def test_users_text_and_numbers_arrive_unchanged(namespace):
+    text = 'a "b" $(POD_NAME) $$ {{ .Values }} \\ <é🔒>: #'
+    rules = f"\ufeff[[allow]]\r\nwho = ['*']\r\nmay = ['read']\r\nlocks = ['{text}']\r\n"
+    rules += "[[quota]]\r\nwho = ['*']\r\nlocks = 2000000\r\n"
+    config = {"audit_size": 5 * 2**30, "audit_kms_key": text, "metrics": False}
+    backup = {"enabled": True, "store": f"s3://bucket/{text}"}
+    namespace.helm("install", access={"file": rules}, config=config, backup=backup)
+
+    access = tomllib.loads(namespace.secret("raftlock-access")["access.toml"])
+    assert access["allow"][0]["locks"] == [text]
+    assert repr(access["quota"][0]["locks"]) == "2000000"
+    key = namespace.secret("raftlock-backup-key")["key"]
+    assert access["keys"]["backup"] == f"sha256:{hashlib.sha256(key.encode()).hexdigest()}"
+    settings = tomllib.loads(pod_template(namespace)["metadata"]["annotations"]["raftlock/config"])
+    assert json.dumps({name: settings[name] for name in config}) == json.dumps(config)
+    job = namespace.get("cronjobs", "raftlock-backup")["spec"]["jobTemplate"]["spec"]
+    destination = job["template"]["spec"]["containers"][0]["args"][1]
+    assert pod_files.expand(destination, {"POD_NAME": "pod"}) == f"s3://bucket/{text}/"
+
+
+def test_an_empty_list_of_clients_does_not_open_the_ports(namespace):
+    namespace.helm("install", networkPolicy={"clients": []})
+    for rule in namespace.get("networkpolicies", "raftlock")["spec"]["ingress"]:
+        (peer,) = rule["from"]
+        assert peer["podSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "raftlock"
+
+
+def test_the_production_values_give_restricted_pods_and_all_alerts(namespace, tmp_path):
+    namespace.helm("install", **example("values.yaml"))
+    wait_for(lambda: len(namespace.all("pods")) == 3, "three pods are admitted, none of them ready")
+    spread = namespace.get("pods", "raftlock-1")["spec"]["topologySpreadConstraints"]
+    assert [constraint["whenUnsatisfiable"] for constraint in spread] == ["DoNotSchedule"] * 2
+
+    monitor = namespace.get("servicemonitors", "raftlock")["spec"]
+    selector = ",".join(map("=".join, monitor["selector"]["matchLabels"].items()))
+    assert (
+        namespace.kubectl("get", "services", "-o=name", "-l", selector)
+        == "service/raftlock-nodes\n"
+    )
+    job = monitor["endpoints"][0]["relabelings"][0]["replacement"]
+
+    spec = namespace.get("prometheusrules", "raftlock")["spec"]
+    *shared, own = (rule for group in spec["groups"] for rule in group["rules"])
+    source = yaml.safe_load((ROOT / "deploy/alerts.yml").read_text())
+    originals = [rule for group in source["groups"] for rule in group["rules"]]
+    assert [r["annotations"] for r in shared] == [r["annotations"] for r in originals]
+    for rule in (*shared, own):
+        assert rule["expr"].count("{") == rule["expr"].count(f'{{job="{job}"') > 0
+    if not shutil.which("promtool"):
+        unavailable("promtool is not installed")
+    (tmp_path / "rules.yml").write_text(yaml.safe_dump(spec))
+    subprocess.run(["promtool", "check", "rules", tmp_path / "rules.yml"], check=True)
