@@ -139,9 +139,9 @@ class TokenGate:
         token = _jwt_in(payload)
         if token is None or self._access.owner_of(digest_of(token)) is not None:
             return True
-        if (verified := self.verifier.cached(token)) is not None:
-            self.counts["cached"] += 1
-            self._decide(port, verified)
+        if (verdict := self.verifier.cached(token)) is not None:
+            self.counts["cached"] += isinstance(verdict, Verified)
+            self._decide(port, verdict)
             return True
         held = self._held[port.tag] = _Held(port, token, [payload], self._clock() + HOLD_S)
         port.want_input(False)

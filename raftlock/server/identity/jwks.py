@@ -7,6 +7,8 @@ import ssl
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -70,21 +72,35 @@ def _read(path: str, size_max: int) -> bytes:
         return file.read(size_max + 1)
 
 
-def _fetch(issuer: Issuer) -> bytes:
-    # This opener follows no redirect, which could take the bearer token to another host or to HTTP.
-    opener = urllib.request.OpenerDirector()
+@contextmanager
+def _opener(issuer: Issuer) -> Iterator[urllib.request.OpenerDirector]:
+    """Yield an opener that follows no redirect, which could take the bearer token to another host."""
+    handlers = [
+        urllib.request.HTTPSHandler(context=_tls(issuer.jwks_ca)),
+        urllib.request.HTTPHandler(),
+        urllib.request.HTTPErrorProcessor(),
+        urllib.request.HTTPDefaultErrorHandler(),
+    ]
     if not is_loopback(urlsplit(issuer.jwks).hostname or ""):
-        opener.add_handler(urllib.request.ProxyHandler())
-    opener.add_handler(urllib.request.HTTPSHandler(context=_tls(issuer.jwks_ca)))
-    opener.add_handler(urllib.request.HTTPHandler())
-    opener.add_handler(urllib.request.HTTPErrorProcessor())
-    opener.add_handler(urllib.request.HTTPDefaultErrorHandler())
+        handlers.append(urllib.request.ProxyHandler())
+    opener = urllib.request.OpenerDirector()
+    for handler in handlers:
+        opener.add_handler(handler)
+    try:
+        yield opener
+    finally:
+        # Each refers back to the opener. A node never collects old cycles, and this one holds all CAs.
+        for handler in handlers:
+            vars(handler).clear()
+
+
+def _fetch(issuer: Issuer) -> bytes:
     headers = {"Accept": "application/jwk-set+json, application/json", "User-Agent": "raftlock"}
     if issuer.jwks_token_file:
         headers["Authorization"] = f"Bearer {_bearer(issuer.jwks_token_file)}"
     until_s, body = time.monotonic() + FETCH_TIMEOUT_S, b""
     request = urllib.request.Request(issuer.jwks, headers=headers)
-    with opener.open(request, timeout=FETCH_TIMEOUT_S) as response:
+    with _opener(issuer) as opener, opener.open(request, timeout=FETCH_TIMEOUT_S) as response:
         while len(body) <= JWKS_SIZE_MAX and (part := response.read1(1 << 16)):
             body += part
             if time.monotonic() > until_s:

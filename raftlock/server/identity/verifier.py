@@ -16,6 +16,8 @@ from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
 CACHED_MAX = 65_536
 """Verified tokens that are remembered, at about 350 bytes each."""
+REFUSED_MAX = 4_096
+"""The same for refused tokens, which clients tend to send again and again. They evict no valid one."""
 CLOCK_SKEW_S = 30
 """How far ahead of this node's clock `nbf` may be. `exp` gets no such allowance."""
 KEYS_TRIED_MAX = 8
@@ -73,28 +75,35 @@ class Verifier:
         self.rings: dict[str, KeyRing] = {}
         """By the value of `iss`."""
         self._cache: OrderedDict[bytes, Verified] = OrderedDict()
+        self._refused: OrderedDict[bytes, Refusal] = OrderedDict()
+        """What stays true until the issuers or their keys change."""
 
     def trust(self, issuers: Sequence[Issuer]) -> None:
         """Replace the issuers. Tokens of one that was changed or removed are no longer `Verified`."""
+        self._refused.clear()
         earlier, self.rings = self.rings, {}
         for issuer in issuers:
             old = earlier.get(issuer.issuer)
             if old is not None and old.issuer == issuer:
                 ring = earlier.pop(issuer.issuer)
             else:
-                ring = KeyRing(issuer, clock=self._clock, loaded=self._keys_loaded)
+                ring = KeyRing(issuer, clock=self._clock, loaded=self._loaded)
                 if old is not None:
                     ring.inherit(old)
             self.rings[issuer.issuer] = ring
         for ring in earlier.values():
             ring.close()
 
-    def cached(self, token: str) -> Verified | None:
+    def _loaded(self) -> None:
+        self._refused.clear()
+        self._keys_loaded()
+
+    def cached(self, token: str) -> Verified | Refusal | None:
         """Return the result of an earlier verification, if that still holds."""
         digest = _digest(token)
         found = self._cache.pop(digest, None)
         if found is None or not found.holds(time.time()):
-            return None
+            return self._refused.get(digest)
         self._cache[digest] = found
         return found
 
@@ -103,11 +112,15 @@ class Verifier:
         try:
             verdict = self._verify(token)
         except jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError:
-            return _MALFORMED
+            verdict = _MALFORMED
         if isinstance(verdict, Verified):
             self._cache[_digest(token)] = verdict
             if len(self._cache) > CACHED_MAX:
                 self._cache.popitem(last=False)
+        elif isinstance(verdict, Refusal) and verdict not in (_EARLY, _UNKNOWN_KEY):
+            self._refused[_digest(token)] = verdict
+            if len(self._refused) > REFUSED_MAX:
+                self._refused.popitem(last=False)
         return verdict
 
     def _verify(self, token: str) -> Verified | Refusal | KeyAwaited:

@@ -58,11 +58,11 @@ async def node(tmp_path):
 
 
 async def test_bad_tokens_of_one_host_delay_neither_keys_nor_other_hosts(node):
-    known, forged = SIGNER.token(), Signer().token()
+    known, forged = SIGNER.token(), Signer()
     node.connect(1, known)
     await until(lambda: node.passed)
-    for tag in range(100, 1_100):
-        node.connect(tag, forged, "flood")
+    for tag in range(100, 400):
+        node.connect(tag, forged.token(), "flood")
     node.connect(2, known, "flood")
     node.connect(3, "key.with.dots", "flood")
     assert node.passed == [1, 2, 3]
@@ -76,7 +76,7 @@ async def test_bad_tokens_of_one_host_delay_neither_keys_nor_other_hosts(node):
     node.now_s += gate.HOLD_S
     await until(lambda: node.replica.close_client.called)
     assert {call.args[3] for call in node.replica.close_client.mock_calls} == {"token_backlog"}
-    assert len(node.passed) + node.replica.close_client.call_count == 1_004
+    assert len(node.passed) + node.replica.close_client.call_count == 304
 
 
 async def test_no_frame_passes_after_the_expiry(node, monkeypatch):

@@ -90,7 +90,7 @@ async def test_each_fault_has_its_reason(tmp_path):
         refusal = node.verify(token)
         assert (refusal.reason, words in refusal.why) == (f"token_{reason}", True), refusal
         assert refusal.reason in CLIENT_REASONS
-        assert node.verifier.cached(token) is None
+        assert node.verifier.cached(token) == (None if reason == "not_yet_valid" else refusal)
 
 
 async def test_every_kind_of_public_key_is_accepted(tmp_path):
@@ -124,6 +124,16 @@ async def test_the_cache_is_bounded_and_ends_with_the_token(tmp_path, monkeypatc
     assert [node.verifier.cached(token) for token in tokens] == [None, *verified[1:]]
     monkeypatch.setattr(time, "time", lambda: verified[2].expires_s)
     assert node.verifier.cached(tokens[2]) is None
+
+
+async def test_a_refusal_is_forgotten_when_a_key_without_an_id_is_replaced(tmp_path):
+    node, new = await trusting(tmp_path, Signer(None)), Signer(None)
+    token = new.token()
+    (tmp_path / "jwks").write_text(jwks(new))
+    assert node.verify(token).reason == "token_signature"
+
+    await node.after(0)
+    assert (node.verifier.cached(token), node.verify(token).principal) == (None, "jwt:api:ann")
 
 
 async def test_rotation_an_outage_and_revocation():
