@@ -236,15 +236,15 @@ async def test_nothing_outlives_its_token(cluster, etcd):
         assert etcd_call(etcd, Grpc, token)["code"] == 16
 
         fresh = SIGNER.token()
-        keyed = asyncio.create_task(post(cluster, "acquire", fresh, "k", clientId="keyed", **wait))
         bob = asyncio.create_task(
             post(cluster, "acquire", SIGNER.token("bob"), "k", clientId="bob", **wait)
         )
         assert await queue_of(holder, "shared/end", 2) == ["keyed", "bob"]
+        keyed = asyncio.create_task(post(cluster, "acquire", fresh, "k", clientId="keyed", **wait))
         assert (await holder.get("shared/end")).token == lock.token
         await lock.release()
         status, granted = await keyed
-        assert status == 200
+        assert (status, bob.done()) == (200, False)
         await post(
             cluster, "release", fresh, resourceId="shared/end", lockToken=granted["lockToken"]
         )
