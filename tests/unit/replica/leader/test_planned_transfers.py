@@ -3,8 +3,8 @@
 import pytest
 
 from raftlock.replica import peer_messages
+from raftlock.replica.leader import successors
 from raftlock.replica.leader.handover import CHOICE_LASTS_US
-from raftlock.replica.leader.successors import BACKOFF_MIN_US, STEADY_US
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
@@ -20,7 +20,14 @@ from tests.unit.replica.kit import (
     with_lock,
 )
 
-STEADY_MS = STEADY_US // MS
+STEADY_MS = 1_000
+BACKOFF_MS = 4_000
+
+
+@pytest.fixture(autouse=True)
+def short_times(monkeypatch):
+    monkeypatch.setattr(successors, "STEADY_US", STEADY_MS * MS)
+    monkeypatch.setattr(successors, "BACKOFF_MIN_US", BACKOFF_MS * MS)
 
 
 def transfer(to, leader=0):
@@ -174,7 +181,7 @@ def test_an_avoided_node_leads_if_no_other_can():
 
 def test_a_preferred_node_that_keeps_losing_leadership_gets_it_ever_more_rarely():
     nodes, first, preferred, _ = with_preferences(second="prefer", third="avoid")
-    for _ in range(int(2.5 * BACKOFF_MIN_US) // (500 * MS)):
+    for _ in range(3 * BACKOFF_MS // 500):
         nodes.run(500)
         if nodes.leader() == preferred:
             nodes.replicas[preferred].raft.transfer(first, nodes.now_us)
