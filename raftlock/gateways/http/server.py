@@ -47,6 +47,8 @@ from raftlock_wire.limits import (
 log = logging.getLogger("raftlock.http")
 
 STOP_TIMEOUT_S = 1.0
+FINISH_TIMEOUT_S = 3.0
+"""How long a stopping node lets requests finish. One that it cuts off has an unknown outcome."""
 CALLER_LEFT = "499"
 """The status recorded for a request whose client disconnected, as in nginx."""
 BUG = "500"
@@ -130,7 +132,7 @@ class HttpServer:
 
     async def withdraw(self) -> None:
         """Withdraw the waiting acquires, and let the other requests finish, before the node stops."""
-        await self._client.withdraw(within_s=STOP_TIMEOUT_S)
+        await self._client.withdraw(within_s=FINISH_TIMEOUT_S)
 
     async def stop(self) -> None:
         """Stop listening, and cancel the requests in progress."""

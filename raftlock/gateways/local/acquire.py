@@ -65,7 +65,7 @@ class Acquisition:
         self._clock = clock
         self._session = 0
         self._n = 0
-        self._has_waited = False
+        self.has_waited = False
         self._in_log = False
         """Whether the cluster has answered an attempt, so that the acquire must be assumed to be in the log."""
         self.unresolved = False
@@ -154,7 +154,7 @@ class Acquisition:
                 case Status.OFFERED:
                     return await self._renew(token=reply.read(answers.Granted).token)
                 case Status.QUEUED:
-                    self._has_waited = True
+                    self.has_waited = True
                     self._event_count = reply.read(answers.Queued).count
                     if token := await self._wait():
                         return await self._renew(token)
@@ -171,7 +171,7 @@ class Acquisition:
                 unknown=True, why="the session for this idempotency key has expired"
             )
         await self._release_orphan(until_s=self._clock() + ANSWER_TIMEOUT_S)
-        if self._n == 1 or self._has_waited:
+        if self._n == 1 or self.has_waited:
             raise Cancelled("the request's session expired before the lock was granted; try again")
         self._take_key(await self._open_session())
 

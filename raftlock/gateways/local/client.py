@@ -116,7 +116,8 @@ class LocalClient:
         self._unkeyed: dict[Acquisition, asyncio.Future[None]] = {}
         """Acquires in progress without an idempotency key, each with a future that completes when it ends."""
         self._brief = 0
-        """Other operations in progress, apart from watches and blocking acquires."""
+        """Operations in progress, apart from acquires and watches."""
+        self._keyed: set[Acquisition] = set()
 
     @property
     def withdrawals(self) -> int:
@@ -144,8 +145,11 @@ class LocalClient:
         pending = [*self._unkeyed.values(), *self._withdrawals]
         if pending:
             await asyncio.wait(pending, timeout=within_s)
-        while self._brief and self.clock() < until_s:  # noqa: ASYNC110 - an event would cost every request
+        while self._is_busy() and self.clock() < until_s:  # noqa: ASYNC110 - an event would cost every request
             await asyncio.sleep(STOP_POLL_S)
+
+    def _is_busy(self) -> bool:
+        return bool(self._brief) or not all(one.has_waited for one in self._keyed)
 
     async def stop(self) -> None:
         """Abandon the remaining withdrawals. Session and lease expiry will clean up."""
@@ -176,8 +180,8 @@ class LocalClient:
         ended = asyncio.get_running_loop().create_future()
         if key is None:
             self._unkeyed[acquisition] = ended
-        is_brief = key is not None and not request.wait_ms
-        self._brief += is_brief
+        else:
+            self._keyed.add(acquisition)
         try:
             if key is not None and is_jwt(caller.credentials):
                 await connection.greeted()
@@ -186,7 +190,7 @@ class LocalClient:
             self._finish(caller, connection, acquisition)
             raise
         finally:
-            self._brief -= is_brief
+            self._keyed.discard(acquisition)
             self._unkeyed.pop(acquisition, None)
             ended.set_result(None)
         return Acquired(lease, acquisition, partial(self._finish, caller, connection, acquisition))
