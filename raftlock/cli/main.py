@@ -35,7 +35,7 @@ SECTIONS = {
     "Cluster": {
         "dev": ("commands.cluster.dev:dev", "Run a local cluster for development, until Ctrl-C."),
         "status": ("commands.cluster.status:status", "Show the role and health of each node."),
-        "members": ("commands.cluster.members:members_group", "List, add, promote or remove cluster members."),
+        "members": ("commands.cluster.members:members_group", "List or change cluster members, or transfer leadership."),
         "settings": ("commands.cluster.settings:settings_group", "Show or change cluster-wide settings."),
         "bench": ("commands.cluster.bench:bench", "Measure the throughput and latency of a running cluster."),
     },
