@@ -22,11 +22,13 @@ from raftlock.client import AsyncClient
 from raftlock.testing.browser import chromium, chromium_path
 
 IMAGES = Path(__file__).parents[1] / "images"
-PICTURES = {"web.png": "", "web-lock.png": "?lock=billing/monthly-invoices"}
+PICTURES = {
+    "web.png": ("", "#contended-note:not(:has-text('sample'))"),
+    "web-lock.png": ("?lock=billing/monthly-invoices", "#coverage:has-text('Searched all')"),
+}
+"""The query of each, and what appears when the page has read the audit log."""
 WIDTH, HEIGHT = 1_120, 880
-CHARTS_FULL_S = 112
-READING_S = 5
-"""For the page to read the audit log."""
+CHARTS_FULL_S = 118
 
 
 @contextmanager
@@ -105,13 +107,12 @@ async def photograph(browser_path: str, url: str) -> None:
         page = await browser.new_page(
             viewport={"width": WIDTH, "height": HEIGHT}, device_scale_factor=1.5
         )
-        for name, query in PICTURES.items():
+        for name, (query, last_part) in PICTURES.items():
             await page.goto(f"{url}/{query}")
-            await page.wait_for_selector("#live")
-            await asyncio.sleep(READING_S)
+            await page.wait_for_selector(last_part, timeout=120_000)
             await page.screenshot(path=IMAGES / name, full_page=True)
             with Image.open(IMAGES / name) as image:
-                small = image.convert("RGB").quantize(256, Image.Quantize.FASTOCTREE)
+                small = image.convert("RGB").quantize(256, Image.Quantize.MEDIANCUT)
             small.save(IMAGES / name, optimize=True)
 
 

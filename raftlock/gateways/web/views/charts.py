@@ -13,7 +13,7 @@ from raftlock_wire.limits import ACTIVITY_PERIOD_S, ACTIVITY_PERIODS_MAX
 
 SIZE = 1_000
 """The width and the height of a chart's coordinates."""
-SPANS_S = (120, 300, 600, ACTIVITY_PERIOD_S * ACTIVITY_PERIODS_MAX)
+SPAN_MIN_S = 120
 
 type Values = list[float | None]
 """One value for each period, the latest first."""
@@ -43,7 +43,7 @@ def charts(samples: Sequence[Sample], cluster: Members | None) -> list[Chart]:
     led = [*reversed(cluster.activity)] if cluster else []
     # From before the present leader's time, this node knows the periods in which it led.
     periods = [*led, *(sample and sample.led for sample in own[len(led) :])]
-    span_s = next(span for span in SPANS_S if span >= len(periods) * ACTIVITY_PERIOD_S)
+    span_s = max(SPAN_MIN_S, math.ceil(len(periods) * ACTIVITY_PERIOD_S / 60) * 60)
 
     def sampled(field: str, scale: float = 1) -> Values:
         return _values(own, field, scale)
