@@ -93,7 +93,9 @@ class ReplicaStatus:
 
     def could_lead(self) -> bool:
         """Return whether this node would serve well as the leader."""
-        return not self._full() and self._voters_up() > len(self._replica.raft.membership.voters) // 2
+        return (
+            not self._full() and self._voters_up() > len(self._replica.raft.membership.voters) // 2
+        )
 
     def _full(self) -> str:
         """Return what is out of space, or "". A leader refuses acquires with this reason."""
