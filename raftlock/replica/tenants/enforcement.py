@@ -20,8 +20,8 @@ from raftlock_wire.answers import Answer, QuotaExceeded, RateLimited
 from raftlock_wire.messages import ListBy
 from raftlock_wire.quotas import LOCKS, RATE, SESSIONS, TTL, WAITERS
 
-COUNT_PAUSE_US = 2_000
-"""The least time between two slices of counting a table."""
+COUNT_EVERY_US = 10_000
+"""A slice of counting takes a few milliseconds, so this leaves most of the time to requests."""
 _COUNTED = frozenset({
     r.Check, r.Get, r.Describe, r.AuditRead, r.Watch, r.ChangeMetadata,
     r.CompactKeys, r.ReadKeys, r.ReadLease, r.ListLeases,
@@ -61,7 +61,7 @@ class Enforcement:
             return
         usage = self._current_usage()
         usage.count_slice(self._applier.table)
-        self.wake_us = None if usage.is_complete else now_us + COUNT_PAUSE_US
+        self.wake_us = None if usage.is_complete else now_us + COUNT_EVERY_US
 
     def _current_usage(self) -> Usage:
         """Return the counts, which start anew when a snapshot or a recovery replaces the table."""
@@ -86,19 +86,24 @@ class Enforcement:
         self, origin: ClientConnection, requests: Sequence[r.Request], now_us: int
     ) -> tuple[list[Answer], list[Release]]:
         """Return the refusals, and what must be called once the other requests are applied."""
-        allowance = self._allowance(origin)
-        if allowance.quota is UNLIMITED or not requests:
+        allowance, table = self._allowance(origin), self._applier.table
+        if allowance.quota is UNLIMITED:
             return [], []
-        admit = partial(self._admit, allowance, origin.principal, now_us)
-        if isinstance(whole := admit(requests), Demand):
-            return [], [partial(allowance.release, whole)]
+        demand = _demand_of(requests, allowance, table)
+        if not (demand.counted or demand.opens or demand.ttl_ms):
+            return [], []
+        # Nearly every frame fits as a whole. If not, each request is decided by itself.
+        if self._reserve(allowance, origin.principal, demand, now_us) is None:
+            return [], [partial(allowance.release, demand)]
         refused: list[Answer] = []
         releases: list[Release] = []
         for request in requests:
-            if isinstance(outcome := admit((request,)), Demand):
-                releases.append(partial(allowance.release, outcome))
-            elif not (allowance.has_reserved(request) or _is_decided(self._applier.table, request)):
-                refused.append(outcome)
+            demand = _demand_of((request,), allowance, table)
+            refusal = self._reserve(allowance, origin.principal, demand, now_us)
+            if refusal is None:
+                releases.append(partial(allowance.release, demand))
+            elif not (allowance.has_reserved(request) or _is_decided(table, request)):
+                refused.append(refusal)
         return _with_same_ids(refused, requests), releases
 
     def _allowance(self, origin: ClientConnection) -> Allowance:
@@ -110,34 +115,43 @@ class Enforcement:
             allowance.quotas, allowance.quota = quotas, quotas.of(origin.principal)
         return allowance
 
-    def _admit(
-        self, allowance: Allowance, principal: str, now_us: int, requests: Sequence[r.Request]
-    ) -> Demand | Answer:
-        """Reserve what all these requests need, or return a refusal with the id of the first."""
-        demand = _demand_of(requests, allowance, self._applier.table)
+    def _reserve(
+        self, allowance: Allowance, principal: str, demand: Demand, now_us: int
+    ) -> Answer | None:
+        """Reserve a demand, or return a refusal with the id of its first request."""
         allowance.reserve(demand)
-        refusal = self._over_limit(allowance, principal, demand) or _over_rate(
-            allowance, demand, now_us
-        )
-        if refusal is None:
-            return demand
-        allowance.release(demand)
+        refusal: Answer | None
+        if exceeded := self._exceeded(allowance, principal, demand):
+            name, limit = exceeded
+            refusal = QuotaExceeded(id=demand.requests[0].id, final=False, quota=name, limit=limit)
+        else:
+            refusal = _over_rate(allowance, demand, now_us)
+        if refusal is not None:
+            allowance.release(demand)
         return refusal
 
-    def _over_limit(self, allowance: Allowance, principal: str, demand: Demand) -> Answer | None:
-        quota, request_id = allowance.quota, demand.requests[0].id
-        if quota.ttl_ms is not None and demand.ttl_ms > quota.ttl_ms:
-            return QuotaExceeded(id=request_id, final=False, quota=TTL, limit=quota.ttl_ms)
-        if not quota.limits_usage:
-            return None
-        usage = self._current_usage()
-        for name, limit, wanted, reserved, used in (
-            (LOCKS, quota.locks, demand.locks, allowance.locks, usage.locks),
-            (WAITERS, quota.waiters, demand.waiters, allowance.waiters, usage.waiters),
-            (SESSIONS, quota.sessions, demand.sessions, allowance.sessions, usage.sessions),
+    def _exceeded(
+        self, reserved: Allowance, principal: str, demand: Demand
+    ) -> tuple[str, int] | None:
+        """Return the name and the value of a limit that a reserved demand exceeds."""
+        locks, waiters, sessions, ttl_ms, _ = reserved.quota
+        if ttl_ms is not None and demand.ttl_ms > ttl_ms:
+            return TTL, ttl_ms
+        usage = self._current_usage
+        if demand.locks and locks is not None and usage().locks[principal] + reserved.locks > locks:
+            return LOCKS, locks
+        if (
+            demand.waiters
+            and waiters is not None
+            and usage().waiters[principal] + reserved.waiters > waiters
         ):
-            if wanted and limit is not None and used[principal] + reserved > limit:
-                return QuotaExceeded(id=request_id, final=False, quota=name, limit=limit)
+            return WAITERS, waiters
+        if (
+            demand.sessions
+            and sessions is not None
+            and usage().sessions[principal] + reserved.sessions > sessions
+        ):
+            return SESSIONS, sessions
         return None
 
 
