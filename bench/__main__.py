@@ -16,6 +16,7 @@ COMMANDS = (
     *("throughput", "latency", "turnover", "contended", "renew", "expiry", "scale", "soak"),
     *("failover", "compare", "etcd", "against", "primitives", "interfaces"),
     *("micro", "audit-bytes", "backup", "plot"),
+    *("overload", "secured"),
 )
 
 try:

@@ -1,4 +1,4 @@
-"""Draw the --json results of `compare --curve`, `failover` and `interfaces` as SVG files."""
+"""Draw the --json results of `compare --curve`, `failover`, `interfaces` and `overload` as SVG files."""
 
 import argparse
 import textwrap
@@ -35,7 +35,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    drawers = {"compare": draw_compare, "failover": draw_failover, "interfaces": draw_interfaces}
+    drawers = {
+        "compare": draw_compare,
+        "failover": draw_failover,
+        "interfaces": draw_interfaces,
+        "overload": draw_overload,
+    }
     for name in options.results:
         with reading(name, drawers) as document, mpl.rc_context(STYLE):
             figure, about = Figure((8.0, 4.8), layout="constrained"), document["machine"]
@@ -118,6 +123,36 @@ def draw_interfaces(figure: Figure, results: dict[str, Any], _options: dict[str,
         handles=handles[::-1], loc="lower center", bbox_to_anchor=(0.5, 1), ncols=2, frameon=False
     )
     figure.suptitle("Each interface against its target")
+
+
+def draw_overload(figure: Figure, results: dict[str, Any], options: dict[str, Any]) -> None:
+    """Draw what each tenant is served, and its latency, against the offered load."""
+    steps, capacity = results["steps"], results["capacity"]
+    loads = [step["load"] for step in steps]
+    served, latency = figure.subplots(1, 2)
+    for tenant, color in ("steady", "tab:blue"), ("flood", "tab:orange"):
+        name = f"{tenant.capitalize()} tenant ({options[f'{tenant}_connections']:,} connections)"
+        offered, got = (
+            [step[tenant][key] / capacity for step in steps] for key in ("offered", "served")
+        )
+        served.plot(loads, got, "o-", color=color, label=f"{name}: served")
+        served.plot(loads, offered, ":", color=color, label="offered")
+        for key, style, label in (
+            ("p99_ms", "o-", f"{tenant.capitalize()} tenant: p99"),
+            ("p50_ms", ".--", "median"),
+        ):
+            latency.plot(
+                loads, [step[tenant][key] for step in steps], style, color=color, label=label
+            )
+    served.set(ylabel=f"Throughput (multiples of the capacity, {capacity:,} op/s)", ylim=(0, None))
+    latency.set(ylabel="Latency (ms)", yscale="log")
+    latency.yaxis.set(major_formatter="{x:,.10g}", minor_formatter=NullFormatter())
+    for axes in served, latency:
+        axes.set(xlabel="Total offered load (multiples of the capacity)", xticks=loads)
+        axes.grid(alpha=0.3)
+        axes.legend(fontsize=8, loc="lower left", bbox_to_anchor=(0, 1), frameon=False)
+    lost = sum(step["locks_lost"] for step in steps)
+    figure.suptitle(f"Two tenants without quotas: {lost:,} of {results['locks']:,} held locks lost")
 
 
 def _outcome(row: dict[str, Any]) -> str:

@@ -119,8 +119,8 @@ def plain(stage: Stage) -> Iterator[Target]:
         yield Target(cluster)
 
 
-def secure(stage: Stage) -> Iterator[Target]:
-    """Run a cluster with TLS on every port, and with an API key for its clients."""
+def secure(stage: Stage, quotas: str = "") -> Iterator[Target]:
+    """Run a cluster with TLS on every port, an API key for its clients, and these tables of quotas."""
     files = {
         name: stage.get(scratch) / name for name in ("TLS_CA", "TLS_CERT", "TLS_KEY", "ACCESS")
     }
@@ -132,7 +132,7 @@ def secure(stage: Stage) -> Iterator[Target]:
     rules = (
         f'[keys]\nbench = "sha256:{digest_of(key)}"\n[[allow]]\nwho = ["bench"]\nmay = ["lock"]\n'
     )
-    files["ACCESS"].write_text(rules)
+    files["ACCESS"].write_text(rules + quotas)
     settings = {f"RAFTLOCK_{name}": str(file) for name, file in files.items()}
     with local_cluster(stage.settings | settings) as cluster:
         yield Target(cluster, str(files["TLS_CA"]), key)

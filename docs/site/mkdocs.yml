@@ -83,6 +83,7 @@ nav:
       - Kubernetes: kubernetes.md
       - Security: security.md
       - Identity with JWTs: identity.md
+      - Quotas and overload: quotas.md
       - Monitoring: monitoring.md
       - Web page: web.md
       - Audit log: audit.md

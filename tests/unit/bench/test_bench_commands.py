@@ -242,3 +242,16 @@ def test_the_plots_show_the_saved_results(tmp_path: Path) -> None:
     for folder in tmp_path, ROOT / "docs/images":
         assert f">{rate:,}<" in (folder / "compare.svg").read_text()
         assert f"etcd: median gap {gap_ms:,.0f} ms" in (folder / "failover.svg").read_text()
+
+
+@pytest.mark.slow
+def test_overload_serves_both_tenants_and_loses_no_lock(tmp_path: Path) -> None:
+    file = tmp_path / "overload.json"
+    short = ["--seconds", "1", "--peak-seconds", "2", "--flood-connections", "50", "--ttl", "30"]
+
+    assert main(["overload", *short, "--json", str(file)]) == 0
+    assert main(["plot", str(file), "--into", str(tmp_path)]) == 0
+
+    steps = json.loads(file.read_text())["results"]["steps"]
+    assert all(any(step[tenant]["served"] for step in steps) for tenant in ("steady", "flood"))
+    assert "0 of 600 held locks lost" in (tmp_path / "overload.svg").read_text()
