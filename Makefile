@@ -168,7 +168,8 @@ $(BIN)/kube-apiserver: deploy/helm/get-tools | $(RUN_STAMP)
 	@deploy/helm/get-tools $(BIN) kubernetes
 
 helm-test: $(STAMP) $(BIN)/etcd $(BIN)/helm $(BIN)/kube-apiserver ## Test the Helm chart on a real API server, with its pods in containers (needs root and micromamba)
-	@$(BIN)/pytest --quiet --exitfirst --show-capture=stdout tests/helm $(HELM_TESTS)
+	@$(if $(HELM_TEST_IMAGE),,IMAGE_EXTRAS=audit $(call DEPLOY,image) --tag raftlock-helm-test)
+	@HELM_TEST_IMAGE='$(or $(HELM_TEST_IMAGE),raftlock-helm-test:latest)' $(BIN)/pytest --quiet --exitfirst --show-capture=stdout tests/helm $(HELM_TESTS)
 
 clean: ## Remove .venv, caches and the cluster's data
 	rm -rf $(VENV) .raftlock .raftlock-* .site .pytest_cache .mypy_cache .ruff_cache .hypothesis .coverage* dist

@@ -11,6 +11,7 @@ from deploy.cluster import wait_for
 from deploy.engine import NoEngine, working_engine
 from raftlock.testing.s3_store import KEYS, REGION
 from tests.e2e.moto_store import moto  # noqa: F401
+from tests.helm.control_plane import Refused
 from tests.helm.kubelet import Kubelet
 from tests.helm.namespace import Namespace, example
 from tests.tools import unavailable
@@ -121,9 +122,7 @@ def release(control_plane, moto, tmp_path_factory):  # noqa: F811
     except NoEngine as error:
         unavailable(str(error))
     if not (image := os.environ.get("HELM_TEST_IMAGE")):
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setenv("IMAGE_EXTRAS", "audit")
-            engine.build(image := "raftlock-helm-test:latest")
+        unavailable("`make helm-test` builds the image and names it in HELM_TEST_IMAGE")
     repository, _, tag = image.rpartition(":")
 
     namespace = Namespace(control_plane, "locks")
@@ -260,8 +259,14 @@ def test_scaling_up_and_down_restarts_no_pod(release):
     release.upgrade(replicas=5)
     release.add(4, 5)
     release.wait_for_pods(4, 5)
+    release.wait(lambda: release.pod(5).is_ready, "pod 5 is reported as ready")
+    with pytest.raises(Refused, match="still a member"):
+        release.upgrade(replicas=3)
     for node_id in "54":
         release.admin("members", "remove", node_id, "--reason=shrink")
+    release.namespace.kubectl(
+        "wait", "--for=condition=Ready=false", "pod/raftlock-4", "pod/raftlock-5"
+    )
     release.upgrade(replicas=3)
     release.wait(
         lambda: release.pod(4).exit_code == release.pod(5).exit_code == 0, "two pods ended"

@@ -13,7 +13,7 @@ from cryptography import x509
 from deploy.cluster import wait_for
 from deploy.engine import ROOT
 from tests.helm import pod_files
-from tests.helm.control_plane import Refused
+from tests.helm.control_plane import CHART, Refused
 from tests.helm.namespace import example
 from tests.tools import unavailable
 
@@ -38,6 +38,13 @@ def test_secrets_survive_upgrades_scaling_and_a_reinstall(namespace):
     namespace.uninstall()
     namespace.helm("install")
     assert secrets(namespace) == first
+
+
+def test_the_first_install_can_create_its_namespace(control_plane):
+    options = ("--namespace=new", "--create-namespace", "--set=image.repository=raftlock")
+    control_plane.run("helm", "install", "locks", CHART, *options)
+    found = control_plane.api.get("/api/v1/namespaces/new/secrets/locks-raftlock-admin-key")
+    assert found.json()["data"]["key"]
 
 
 def test_new_names_get_a_certificate_from_the_same_ca(namespace):

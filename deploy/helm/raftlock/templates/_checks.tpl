@@ -78,6 +78,15 @@
 {{- end }}
 
 {{- if .Release.IsUpgrade }}
+{{- /* A stopped member still counts toward the quorum. A removed one is not ready. */}}
+{{- range $id := untilStep (add1 .Values.replicas | int) 8 1 }}
+{{- $pod := lookup "v1" "Pod" $namespace (printf "%s-%d" $name $id) }}
+{{- range dig "status" "conditions" list $pod }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- fail (printf "replicas is %v, but node %d is ready, so it is still a member. Keep the number of replicas, or run `raftlock members remove %d` and wait until its pod is not ready." $.Values.replicas $id $id) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- $domain := include "raftlock.nodeDomain" . }}
 {{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
 {{- $before := dig "metadata" "annotations" "raftlock/node-domain" $domain . }}
