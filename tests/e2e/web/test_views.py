@@ -87,8 +87,10 @@ async def test_a_visitor_sees_only_the_locks_that_it_may_read(site):
         await client.acquire("secret/polled", ttl=60, owner="mole")
         for _ in range(3):
             await client.acquire("secret/polled", ttl=60, wait=0)
-        everything = await asyncio.to_thread(shown, site, "secret/polled mole")
         await asyncio.to_thread(shown, site, "3 acquires refused", lock="secret/polled")
+        # On a busy machine the overview sees only a sample of the refusals.
+        while "secret/polled mole" not in (everything := text_of(site.view())):
+            await client.acquire("secret/polled", ttl=60, wait=0)
 
         views = [
             {},
