@@ -1,4 +1,4 @@
-"""Takes the pictures of the web page: `python -m docs.generate.web_picture`.
+"""Takes the pictures of the web page: `python -m docs.site.web_picture`.
 
 It runs a temporary cluster under a small workload for two minutes, which fills the charts.
 """
@@ -23,7 +23,7 @@ from raftlock.testing.browser import chromium, chromium_path
 
 IMAGES = Path(__file__).parents[1] / "images"
 PICTURES = {
-    "web.png": ("", "#contended-note:not(:has-text('sample'))"),
+    "web.png": ("", "#contended tr:has-text('cron/reindex')"),
     "web-lock.png": ("?lock=billing/monthly-invoices", "#coverage:has-text('Searched all')"),
 }
 """The query of each, and what appears when the page has read the audit log."""
