@@ -1,6 +1,7 @@
 """One connection to the node, shared by all calls of one identity."""
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
@@ -18,11 +19,11 @@ from raftlock.gateways.etcd.upstream.view import ClusterView
 from raftlock.replica.admission.classify import overloaded
 from raftlock.transport.frames import FramedProtocol, frame
 from raftlock_wire import limits
-from raftlock_wire.answers import Answer, NamedValues, NoQuorum, Unknown
+from raftlock_wire.answers import Answer, NamedValues, NoQuorum, Unknown, Welcome
 from raftlock_wire.codec import array_header
 from raftlock_wire.errors import FrameTooLarge
 from raftlock_wire.keys import KeysWatched
-from raftlock_wire.messages import Event
+from raftlock_wire.messages import TOKEN_EXPIRES_IN, Event
 from raftlock_wire.requests import AckKeyEvents, Hello, NodeStatus, Request
 from raftlock_wire.status import Status
 
@@ -34,6 +35,7 @@ _GOODBYE = Head(0, int(Event.GOODBYE))
 
 _decode_frame = Decoder(list[Raw]).decode
 _decode_leader = Decoder(int).decode
+_decode_welcome = Decoder(Welcome).decode
 _decode_watched = Decoder(KeysWatched).decode
 
 type Connect = Callable[[Callable[[], Connection]], Awaitable[object]]
@@ -64,6 +66,8 @@ class Connection(FramedProtocol):
         self._view = view
         self._transport: asyncio.WriteTransport | None = None
         self._is_greeted = False
+        self._opened_s = self._loop.time()
+        self._token_ends_s = math.inf
         self._last_id = _HELLO_ID
         self._pending: dict[int, tuple[asyncio.Future[Answer], type[Request], float]] = {}
         """By request id: who waits, for the answer to what, and until when."""
@@ -75,6 +79,11 @@ class Connection(FramedProtocol):
     def is_idle(self) -> bool:
         """Return whether closing it would disturb no call."""
         return not (self._pending or self.watches)
+
+    @property
+    def is_usable(self) -> bool:
+        """Return whether it takes new requests. After its token has expired, they would end as UNKNOWN."""
+        return not self.is_closed and self._loop.time() < self._token_ends_s
 
     def new_id(self) -> int:
         """Return a number that no request or watch of this connection has had."""
@@ -201,6 +210,8 @@ class Connection(FramedProtocol):
     def _greeted(self, status: int, message: Raw) -> None:
         if status == Status.OK:
             self._is_greeted = True
+            left_ms = _decode_welcome(message).limits.get(TOKEN_EXPIRES_IN, math.inf)
+            self._token_ends_s = self._opened_s + left_ms / 1_000
             self._flush()
         else:
             self.close(decode_rejection(message) if status == Status.UNAUTHENTICATED else None)

@@ -36,7 +36,7 @@ class Pool:
         peer, key = call.peer, (call.token or None) if self._has_access_rules else None
         identity = peer.host, peer.certificate_name, key
         connection = self._connections.get(identity)
-        if connection is not None and not connection.is_closed:
+        if connection is not None and connection.is_usable:
             return connection
         if key is not None and not (
             key.isprintable() and len(key.encode()) <= limits.AUTH_SIZE_MAX

@@ -60,7 +60,7 @@ def test_an_empty_key_file_is_named(tmp_path: Path) -> None:
 
     assert (result.exit_code, result.stderr.rpartition("file: ")[2]) == (
         2,
-        f"{file}: not a valid API key\n",
+        f"{file}: not a valid API key or JWT, which is 1 to 8192 ASCII characters without spaces\n",
     )
 
 
