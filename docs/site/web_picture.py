@@ -28,7 +28,7 @@ PICTURES = {
 }
 """The query of each, and what appears when the page has read the audit log."""
 WIDTH, HEIGHT = 1_120, 880
-CHARTS_FULL_S = 118
+CHARTS_FULL_S = 122
 
 
 @contextmanager
@@ -102,7 +102,7 @@ async def work(client: AsyncClient) -> None:
 
 
 async def photograph(browser_path: str, url: str) -> None:
-    """Save the pictures, with a palette to keep them small."""
+    """Save the pictures."""
     async with chromium(browser_path) as browser:
         page = await browser.new_page(
             viewport={"width": WIDTH, "height": HEIGHT}, device_scale_factor=1.5
@@ -111,9 +111,13 @@ async def photograph(browser_path: str, url: str) -> None:
             await page.goto(f"{url}/{query}")
             await page.wait_for_selector(last_part, timeout=120_000)
             await page.screenshot(path=IMAGES / name, full_page=True)
-            with Image.open(IMAGES / name) as image:
-                small = image.convert("RGB").quantize(256, Image.Quantize.MEDIANCUT)
-            small.save(IMAGES / name, optimize=True)
+
+
+def shrink(path: Path) -> None:
+    """Give a picture a palette, to keep it small."""
+    with Image.open(path) as image:
+        small = image.convert("RGB").quantize(256, Image.Quantize.MEDIANCUT)
+    small.save(path, optimize=True)
 
 
 async def stage(endpoints: list[str], browser_path: str, url: str) -> None:
@@ -136,6 +140,8 @@ def main(base_port: int) -> None:
         raise click.ClickException("chromium is not on PATH")
     with cluster(base_port) as (endpoints, pages):
         asyncio.run(stage(endpoints, browser_path, pages[0]))
+    for name in PICTURES:
+        shrink(IMAGES / name)
 
 
 if __name__ == "__main__":

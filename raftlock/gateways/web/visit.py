@@ -31,7 +31,11 @@ class Visit:
     cluster: Members | None = None
     """None if this node is cut off."""
     why_cut_off: str = ""
-    now_us: int = 0
+
+    @property
+    def now_us(self) -> int:
+        """Return the Unix time, in microseconds."""
+        return time_ns() // 1_000
 
     @property
     def readable(self) -> tuple[str, ...]:
@@ -86,7 +90,6 @@ class Visit:
                 # An overloaded leader has answered, so this node is not cut off.
                 raise
             self.why_cut_off = error.why
-        self.now_us = time_ns() // 1_000
 
 
 async def begin(node: HttpHost, client: LocalClient, caller: Caller) -> Visit:
