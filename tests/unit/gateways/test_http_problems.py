@@ -22,7 +22,11 @@ HOLDER = {"holder": {"clientId": "ann", "lockToken": 7, "acquiredAt": 5}}
         (errors.NotHeld("why", 0), "not-held", {"currentToken": None}),
         (errors.ForceReleased("why"), "ending", {}),
         (errors.Cancelled("why"), "cancelled", {}),
-        (errors.QuotaExceeded("sessions", 5), "quota", {"quota": "sessions", "limit": 5}),
+        (
+            errors.QuotaExceeded("sessions", 5),
+            "quota",
+            {"detail": "sessions: 5", "quota": "sessions", "limit": 5},
+        ),
         (errors.Unauthenticated("why"), "unauthenticated", {}),
         (errors.Forbidden("why"), "forbidden", {}),
         (errors.AuditDisabled("why"), "not-found", {}),

@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from raftlock.telemetry.counters import SAMPLES_MAX, Counters
 from raftlock.telemetry.histogram import DURATION_US, Histogram
+from raftlock_wire import quotas
 from raftlock_wire.answers import Answer, BadRequest, Forbidden, NoQuorum, Overloaded, QuotaExceeded
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import Acquire, Release
@@ -53,7 +54,7 @@ def test_refusals_have_their_reasons() -> None:
         ]
     )
 
-    assert counters.refusals == {
+    assert counters.refusals == dict.fromkeys(quotas.NAMES, 0) | {
         "bad_request": 1, "forbidden": 2, "queue": 1, "disk": 1, "audit": 0, "no_leader": 1, "sessions": 1, "bad_frame": 0,
         "version": 0, "behind": 0,
     }  # fmt: skip
