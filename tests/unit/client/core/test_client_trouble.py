@@ -56,20 +56,22 @@ def test_the_only_node_in_reach_is_come_back_to(node: FakeNode, nobody: str) -> 
         assert (before, client.check("r", 1)) == (True, True)
 
 
+@pytest.mark.parametrize(("is_endpoint", "hellos"), [(True, 2), (False, 1)])
 async def test_a_leader_out_of_reach_is_left_alone(
-    node: FakeNode, nobody: str, monkeypatch: pytest.MonkeyPatch
+    node: FakeNode, nobody: str, monkeypatch: pytest.MonkeyPatch, is_endpoint: bool, hellos: int
 ) -> None:
-    """The node that was left for it passes requests on: the client goes back, and does not try again at once."""
+    """The client leaves for one of its own endpoints and comes back, once. It probes any other address first."""
     monkeypatch.setattr(link_module, "FOLLOW_LEADER_S", 0.05)
     node.leader = SimpleNamespace(endpoint=nobody)  # type: ignore[assignment]
-    async with AsyncClient([node.endpoint], request_timeout=60) as client:
+    endpoints = [node.endpoint, nobody] if is_endpoint else [node.endpoint]
+    async with AsyncClient(endpoints, request_timeout=60) as client:
         assert await client.check("r", 1)
-        while len(node.seen(Op.HELLO)) < 2:
+        while len(node.seen(Op.HELLO)) < hellos:
             await asyncio.sleep(0.01)
         await asyncio.sleep(0.3)
         assert await client.check("r", 1)
 
-    assert len(node.seen(Op.HELLO)) == 2
+    assert len(node.seen(Op.HELLO)) == hellos
 
 
 async def test_who_waits_for_a_lock_goes_to_the_leader_too(
