@@ -81,7 +81,7 @@ async def measure(
     )
     # Each tenant has a process of its own, so that no generator delays the other, or the holders.
     with multiprocessing.Manager() as manager, ProcessPoolExecutor(len(TENANTS)) as pool:
-        start = partial(asyncio.get_running_loop().run_in_executor, pool, offer_blocking)
+        loop = asyncio.get_running_loop()
         connected = manager.Barrier(len(TENANTS))
         async with holding_locks as holders:
             locks = len(holders.locks)
@@ -92,7 +92,9 @@ async def measure(
                 flood = offer(
                     keys["flood"], options.flood_connections, (load - STEADY_SHARE) * capacity
                 )
-                found = await asyncio.gather(start(steady), start(flood))
+                found = await asyncio.gather(
+                    *(loop.run_in_executor(pool, offer_blocking, one) for one in (steady, flood))
+                )
                 step = {"load": load, "seconds": seconds, "locks_lost": await holders.count_lost()}
                 steps.append(step | dict(zip(TENANTS, found, strict=True)))
     return {"capacity": capacity, "locks": locks, "steps": steps}

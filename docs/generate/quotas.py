@@ -28,8 +28,7 @@ def _overload() -> str:
     results, options = document["results"], document["options"]
     rows = [[f"{load:g}x", *map(cell, rest)] for load, *rest in rows_of(results)]
     return (
-        SHORT
-        * (options["peak_seconds"] < PEAK_S)
+        (SHORT if options["peak_seconds"] < PEAK_S else "")
         + f"{table(HEADS, rows)}\n\nRates are operations per second, and the capacity is {results['capacity']:,}. "
         f"The tenants have {options['steady_connections']:,} and {options['flood_connections']:,} connections, "
         f"and hold {results['locks']:,} locks with a TTL of {options['ttl']:g} s. {_machine(document)}"
@@ -49,9 +48,8 @@ def _cost() -> str:
     ]
     heads = ["Workload", "With them, ops/s", "Without, ops/s", "Ratio (95% interval)"]
     return (
-        SHORT * (document["options"]["rounds"] < ROUNDS)
-        + f"{table(heads, rows)}\n\n{_machine(document)}"
-    )
+        SHORT if document["options"]["rounds"] < ROUNDS else ""
+    ) + f"{table(heads, rows)}\n\n{_machine(document)}"
 
 
 def sections() -> dict[str, str]:

@@ -34,7 +34,8 @@ def _check_usage(node: SimNode, table: LockTable) -> None:
     expected = (
         Counter([one.principal for one in (*table.grants, *waiters) for _ in one.claims]),
         Counter([waiter.principal for waiter in waiters]),
-        Counter([one.principal for one in (*live, *table.grants.key_leases.values())]),
+        Counter([session.principal for session in live])
+        + Counter([lease.principal for lease in table.grants.key_leases.values()]),
     )
     for counts, wanted in zip((usage.locks, usage.waiters, usage.sessions), expected, strict=True):
         found = {name: count for shard in counts.shards for name, count in shard.items()}
