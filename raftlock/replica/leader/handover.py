@@ -122,6 +122,8 @@ class Handover:
     def tick(self, now_us: int) -> None:
         """Advance a transfer, review the preferences, and announce this node's standing."""
         self._now_us, self.wake_us = now_us, None
+        # No leader pauses for longer: one part to become quiet, and half a part to transfer.
+        self.standings.end_pauses(now_us - self._pause_max_us * 3 // 2)
         if now_us >= self._review_us:
             self._review(now_us)
         if self._attempt is not None:

@@ -42,6 +42,12 @@ class Standings:
         self.heard.pop(peer, None)
         self._heard_us.pop(peer, None)
 
+    def end_pauses(self, heard_before_us: int) -> None:
+        """End the pauses that were announced before this time. The message that ends one can be lost."""
+        for peer, standing in list(self.heard.items()):
+            if standing.pause and self._heard_us[peer] < heard_before_us:
+                self.heard[peer] = standing._replace(pause=0)
+
     def announce(self, own: Standing, membership: Membership, now_us: int) -> None:
         """Send this node's standing if it has changed or is due, and expire those of silent peers."""
         is_due = now_us >= self._repeat_us

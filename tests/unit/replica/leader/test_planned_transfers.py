@@ -60,6 +60,23 @@ def with_preferences(*, leader="neutral", second="neutral", third="neutral"):
     return nodes, *ids
 
 
+def test_a_follower_ends_a_pause_whose_end_it_never_hears_of():
+    """Otherwise it would hold its clients' renewals for seconds, while their leases ran out."""
+    nodes = Nodes()
+    leader, follower = nodes.lead(), nodes.follower()
+    conn = nodes.connect(follower)
+    pause = peer_messages.encode_standing(peer_messages.Standing(pause=1))
+    nodes.replicas[follower].peer_frame(leader, pause)
+    nodes.step()
+
+    nodes.send(conn, (int(Op.GET), 7, "r", False))
+    nodes.run(200)
+    early = nodes.took(conn)
+    nodes.run(250)
+
+    assert (early, [answer[:2] for answer in nodes.took(conn)]) == ([], [(7, Status.OK)])
+
+
 def test_no_request_through_any_node_is_refused_or_left_unknown():
     nodes = Nodes()
     old, target = nodes.lead(), nodes.follower()
