@@ -83,7 +83,12 @@ class Handover:
     @property
     def began_us(self) -> int:
         """Return when the transfer in progress began, on the lease clock, or 0."""
-        return 0 if self._attempt is None else self._attempt.began_us
+        attempt = self._attempt
+        # Expiries must join the first entry after a timeout, which comes before the next tick.
+        return 0 if attempt is None or self._has_timed_out(attempt) else attempt.began_us
+
+    def _has_timed_out(self, attempt: _Attempt) -> bool:
+        return attempt.transferring and not self._raft.transferring
 
     @property
     def pauses(self) -> bool:
@@ -151,11 +156,10 @@ class Handover:
         raft = self._raft
         attempt.pause_until_us = attempt.pause_until_us or now_us + self._pause_max_us
         is_over = now_us >= attempt.pause_until_us
-        timed_out = attempt.transferring and not raft.transferring
         if raft.role is not Role.LEADER or raft.term != attempt.term:
             self._attempt = None
             self.wake_us = now_us
-        elif timed_out or attempt.target not in raft.membership.voters:
+        elif self._has_timed_out(attempt) or attempt.target not in raft.membership.voters:
             self._effects.notice("transfer_failed", to=attempt.target)
             self._attempt, self._chosen_term = None, 0
             self.wake_us = now_us
