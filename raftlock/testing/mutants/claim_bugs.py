@@ -109,6 +109,7 @@ BUGS: tuple[Mutant, ...] = (
                 "pass",
             ),
         ),
+        directed="unit/replica/leader/test_inherited_deadlocks.py::test_a_new_leader_ends_a_cycle_that_it_inherits",
     ),
     Mutant(
         name="a change lost when a watch resumes",
