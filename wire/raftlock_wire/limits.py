@@ -82,6 +82,9 @@ LEADER_PREFERENCES = ("avoid", "neutral", "prefer")
 MEMBERS_RETRY_MS = 100
 """The retry hint while another membership change is in progress."""
 
+# Shards
+SHARDS_MAX = 64
+
 # Leases
 OFFER_MS_MAX = 2_000
 LOGGED_RENEWAL_TTL_MS_DEFAULT = 60_000

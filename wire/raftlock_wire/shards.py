@@ -1,0 +1,70 @@
+"""Which shard of a set a name belongs to, and what a node tells its clients about the set."""
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+from zlib import crc32
+
+WELCOME_POSITION = 8
+"""Where the answer to a hello has the set. An unsharded cluster's answer ends before it."""
+
+
+def placement_key(name: str) -> str:
+    """Return the text between a name's first `{` and the next `}`, or the whole name if that is empty."""
+    key, closed, _ = name.partition("{")[2].partition("}")
+    return key if key and closed else name
+
+
+def shard_of(name: str, count: int) -> int:
+    """Return the number of the shard that a name belongs to, in a set of `count`."""
+    # The high bits, because the low ones choose the name's bucket within its shard's table.
+    return crc32(placement_key(name).encode()) * count >> 32
+
+
+def shard_of_prefix(prefix: str, count: int) -> int | None:
+    """Return the only shard that can have names with this prefix, or None if any can."""
+    return None if placement_key(prefix) == prefix else shard_of(prefix, count)
+
+
+def mixed_keys(names: Sequence[str]) -> str:
+    """Return why a set of several shards cannot acquire these names together, or "" if it can.
+
+    It is not enough that they share a shard, since another count would separate them.
+    """
+    key = placement_key(names[0])
+    other = next((name for name in names if placement_key(name) != key), None)
+    if other is None:
+        return ""
+    return (
+        f"{names[0]!r:.200} and {other!r:.200} have different placement keys. Names that are acquired together on a "
+        "sharded service need the same part in braces, as in {order:1}:pay and {order:1}:ship"
+    )
+
+
+class ShardRoute(NamedTuple):
+    """How a client reaches one shard."""
+
+    cluster_id: str
+    """Empty while the set has not formed."""
+    generation: int
+    """How often the shard has been replaced. Of two routes in one set, the higher generation is right."""
+    addresses: Sequence[str]
+    """Its members' client addresses. Empty for a client that comes through a proxy."""
+
+
+class ShardMap(NamedTuple):
+    """A set of shards, as one of its nodes knows it."""
+
+    set_id: str
+    """Empty while the node's cluster has not joined a set."""
+    shard: int
+    """The number of the node's own shard."""
+    routes: Sequence[ShardRoute]
+    """By shard number."""
+
+
+def shard_map(welcome: Sequence[Any]) -> ShardMap | None:
+    """Return the set in the answer to an accepted hello, or None if the cluster is not sharded."""
+    if len(welcome) <= WELCOME_POSITION:
+        return None
+    set_id, shard, routes, *_ = welcome[WELCOME_POSITION]
+    return ShardMap(set_id, shard, [ShardRoute(*route[:3]) for route in routes])
