@@ -3,8 +3,8 @@
 from typing import Any
 
 from raftlock.audit.query.rows import OPERATIONS
+from raftlock.gateways.http.parsing.queries import LISTS
 from raftlock.gateways.http.problems import KINDS
-from raftlock.gateways.http.queries import LISTS
 from raftlock.gateways.http.schemas import NAME, OWNER, SCHEMAS, TOKEN
 from raftlock.version import package_version
 from raftlock_wire import limits

@@ -4,10 +4,10 @@ from typing import Any
 
 import msgspec
 
-from raftlock.gateways.http import structs
-from raftlock.gateways.http.bodies import KNOWN_FIELDS
+from raftlock.gateways.http.endpoints.watch import CLOSED, GONE
+from raftlock.gateways.http.parsing import structs
+from raftlock.gateways.http.parsing.bodies import KNOWN_FIELDS
 from raftlock.gateways.http.problems import KINDS, URN
-from raftlock.gateways.http.watch import CLOSED, GONE
 from raftlock_wire.messages import GrantState
 from raftlock_wire.watching import Kind
 

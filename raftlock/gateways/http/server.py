@@ -13,12 +13,13 @@ from typing import cast
 from aiohttp import web
 
 from raftlock.audit import Oldest
-from raftlock.gateways.http.audit import RecordsHandler
-from raftlock.gateways.http.fields import show
+from raftlock.gateways.http.endpoints.audit import RecordsHandler
+from raftlock.gateways.http.endpoints.health import NodeHandlers
+from raftlock.gateways.http.endpoints.locks import CALLER, LockHandlers
+from raftlock.gateways.http.endpoints.watch import WatchHandler
 from raftlock.gateways.http.guard import Guards
-from raftlock.gateways.http.health import NodeHandlers
 from raftlock.gateways.http.hosts import HostCheck
-from raftlock.gateways.http.locks import CALLER, LockHandlers
+from raftlock.gateways.http.parsing.fields import show
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem, problem_of
 from raftlock.gateways.http.protocol import (
@@ -29,7 +30,6 @@ from raftlock.gateways.http.protocol import (
     new_id,
 )
 from raftlock.gateways.http.routes import Routes
-from raftlock.gateways.http.watch import WatchHandler
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.local.model import Caller

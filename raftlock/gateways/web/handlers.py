@@ -7,13 +7,13 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from raftlock.gateways.http import bodies
-from raftlock.gateways.http.fields import up_to
+from raftlock.gateways.http.endpoints.locks import answer, caller_of, read
 from raftlock.gateways.http.hosts import HostCheck
-from raftlock.gateways.http.locks import answer, caller_of, read
+from raftlock.gateways.http.parsing import bodies
+from raftlock.gateways.http.parsing.fields import up_to
+from raftlock.gateways.http.parsing.queries import query_of
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem, bad_field, problem_of
-from raftlock.gateways.http.queries import query_of
 from raftlock.gateways.http.routes import GET, POST, Routes
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Refused

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from raftlock.gateways.http import bodies, decoding, queries
+from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.local.acquire import acquire_fields
 from raftlock.locks import VERSIONS, LockTable, listing

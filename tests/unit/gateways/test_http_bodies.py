@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.gateways.http import bodies, decoding, queries
-from raftlock.gateways.http.locks import answer
+from raftlock.gateways.http.endpoints.locks import answer
+from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock.gateways.http.schemas import SCHEMAS
 from raftlock.gateways.local.acquire import acquire_fields

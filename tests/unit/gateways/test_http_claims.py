@@ -5,7 +5,7 @@ import json
 import jsonschema
 import pytest
 
-from raftlock.gateways.http import bodies, decoding, queries
+from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.schemas import SCHEMAS
 from raftlock.gateways.local.model import Claim, WatchRequest

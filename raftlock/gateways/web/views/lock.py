@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from raftlock.gateways.http import queries
-from raftlock.gateways.http.fields import NAME, check_text
+from raftlock.gateways.http.parsing import queries
+from raftlock.gateways.http.parsing.fields import NAME, check_text
 from raftlock.gateways.local.errors import InvalidCredentials, NotServed
 from raftlock.gateways.local.model import Description
 from raftlock.gateways.web.views.history import Histories, Search

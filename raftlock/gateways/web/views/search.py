@@ -6,8 +6,8 @@ Lists read this node's own table, so that a search on a follower builds its inde
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from raftlock.gateways.http import queries
-from raftlock.gateways.http.fields import check_text, show, text_up_to
+from raftlock.gateways.http.parsing import queries
+from raftlock.gateways.http.parsing.fields import check_text, show, text_up_to
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.local.errors import Forbidden
 from raftlock.gateways.local.model import DescribeRequest, LockInfo

@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from raftlock.audit import AuditDamaged
-from raftlock.gateways.http import audit as http
+from raftlock.gateways.http.endpoints import audit as http
 from raftlock.gateways.http.problems import Problem
 from raftlock.replica.audit.query_jobs import RecordsJob, RecordsRead, RecordsRunner
 from raftlock.server.audit.threads import PAGE_S, REST, SLICE_S, paced

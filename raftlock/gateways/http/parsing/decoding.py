@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, get_args
 import msgspec
 from msgspec import inspect
 
-from raftlock.gateways.http import fields
-from raftlock.gateways.http.fields import show
+from raftlock.gateways.http.parsing import fields
+from raftlock.gateways.http.parsing.fields import show
 from raftlock.gateways.http.problems import bad_field
 
 OBJECT = "one JSON object"

@@ -6,7 +6,8 @@ from typing import Any, cast
 
 from aiohttp import StreamReader, web
 
-from raftlock.gateways.http import bodies, decoding, queries, views
+from raftlock.gateways.http import views
+from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.protocol import Protocol
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes

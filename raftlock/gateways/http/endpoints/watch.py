@@ -9,8 +9,9 @@ from typing import Any
 
 from aiohttp import web
 
-from raftlock.gateways.http import queries, views
-from raftlock.gateways.http.locks import NO_STORE, caller_of
+from raftlock.gateways.http import views
+from raftlock.gateways.http.endpoints.locks import NO_STORE, caller_of
+from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.protocol import REQUEST_ID
 from raftlock.gateways.http.routes import Routes
 from raftlock.gateways.local.client import LocalClient

@@ -10,10 +10,10 @@ from aiohttp import web
 
 from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
-from raftlock.gateways.http.fields import check_text, only, show, text_up_to
-from raftlock.gateways.http.locks import caller_of
+from raftlock.gateways.http.endpoints.locks import caller_of
+from raftlock.gateways.http.parsing.fields import check_text, only, show, text_up_to
+from raftlock.gateways.http.parsing.queries import number, query_of
 from raftlock.gateways.http.problems import bad_field, line
-from raftlock.gateways.http.queries import number, query_of
 from raftlock.gateways.http.routes import GET, Routes
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.model import (

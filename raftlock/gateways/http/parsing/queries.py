@@ -4,7 +4,15 @@ import contextlib
 from collections.abc import Mapping
 from urllib.parse import parse_qsl, unquote_to_bytes
 
-from raftlock.gateways.http.fields import BOOLEAN, NAME, OWNER, check_text, only, show, up_to
+from raftlock.gateways.http.parsing.fields import (
+    BOOLEAN,
+    NAME,
+    OWNER,
+    check_text,
+    only,
+    show,
+    up_to,
+)
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.local.model import DescribeRequest, ListRequest, WatchRequest
 from raftlock_wire import limits

@@ -7,9 +7,9 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from raftlock.gateways.http import fields, structs
-from raftlock.gateways.http.decoding import convert, fields_of
-from raftlock.gateways.http.fields import show
+from raftlock.gateways.http.parsing import fields, structs
+from raftlock.gateways.http.parsing.decoding import convert, fields_of
+from raftlock.gateways.http.parsing.fields import show
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock.gateways.local.model import (
     AcquireRequest,

@@ -5,7 +5,7 @@ from typing import Any
 
 from aiohttp import web
 
-from raftlock.gateways.http.locks import NO_STORE, answer
+from raftlock.gateways.http.endpoints.locks import NO_STORE, answer
 from raftlock.gateways.http.openapi import document
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem
