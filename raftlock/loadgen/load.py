@@ -5,9 +5,11 @@ import os
 import ssl
 import time
 from array import array
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import count
 from typing import Any, NamedTuple
 
 from raftlock.client.errors import Unavailable
@@ -19,6 +21,7 @@ from raftlock.loadgen.connection import (
     sleep_and_keep_alive,
 )
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.shards import shard_of
 from raftlock_wire.status import Status
 
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
@@ -35,6 +38,15 @@ class Terms(NamedTuple):
 
 
 OWN_LEASE = Terms()
+STEM = "bench:"
+
+
+def stem_on(shard: int, shard_count: int) -> str:
+    """Return a prefix whose names all belong to one shard, so that the load computes no hash."""
+    if shard_count == 1:
+        return STEM
+    stems = (f"{STEM}{{{key}}}:" for key in count())
+    return next(stem for stem in stems if shard_of(stem, shard_count) == shard)
 
 
 @dataclass(slots=True)
@@ -73,6 +85,7 @@ class LoadConnection(LeanConnection):
         *,
         new_names: bool = False,
         terms: Terms = OWN_LEASE,
+        stem: str = STEM,
     ) -> None:
         super().__init__()
         self._terms = terms
@@ -86,7 +99,7 @@ class LoadConnection(LeanConnection):
         # A slot's request ID is its number plus 1. Names are unique to this run, so that leases
         # left by an earlier run cannot block it.
         run = os.urandom(3).hex()
-        self._first_names = [f"bench:{run}:{number}:{slot}" for slot in range(depth)]
+        self._first_names = [f"{stem}{run}:{number}:{slot}" for slot in range(depth)]
         self._names = self._first_names.copy()
         self._tokens = [0] * depth
         self._ns = [0] * depth
@@ -203,7 +216,7 @@ async def find_leader(
 
 
 async def run_load(
-    endpoint: str,
+    leaders: str | Sequence[str],
     *,
     connections: int,
     depth: int,
@@ -215,14 +228,19 @@ async def run_load(
     access_key: str | None = None,
     meter: AbstractContextManager[None] | None = None,
 ) -> tuple[Tally, float]:
-    """Keep `connections * depth` operations in flight. Return the tally and the seconds measured.
+    """Keep `connections * depth` operations in flight on each shard. Return the tally and the seconds measured.
 
+    `leaders` is the address of a cluster's leader, or those of all shards' leaders in order.
     `meter` is entered only for the measured period, without setup, warm-up and teardown.
     """
     tally = Tally()
     make = partial(LoadConnection, depth=depth, tally=tally, new_names=new_names, terms=terms)
-    opened = await open_all(endpoint, make, connections, tls, access_key)
+    leaders = [leaders] if isinstance(leaders, str) else leaders
+    opened: list[LoadConnection] = []
     try:
+        for shard, leader in enumerate(leaders):
+            on_shard = partial(make, stem=stem_on(shard, len(leaders)))
+            opened += await open_all(leader, on_shard, connections, tls, access_key)
         for protocol in opened:
             protocol.start()
         await asyncio.sleep(warmup)
