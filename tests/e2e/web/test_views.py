@@ -147,6 +147,9 @@ def test_the_history_reaches_back_past_other_traffic(site):
         # More log entries than a search's first read.
         for _ in range(15):
             client.acquire("noise", ttl=60).release()
+        client.acquire("last", ttl=60).release()
+    # A follower's audit log lags by up to a second, and the search must begin after all of this.
+    shown(site, "Released", lock="last")
 
     text = shown(site, "Searched all of this node", lock="old")
 
