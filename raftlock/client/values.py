@@ -266,6 +266,12 @@ class NodeStatus:
     """The log index of this node's oldest audit record, or 0."""
     audit_first_us: int = 0
     """That record's time, in microseconds since the Unix epoch, or 0."""
+    shard: int = 0
+    """The number of its shard."""
+    shard_count: int = 1
+    """The number of shards."""
+    set_id: str = ""
+    """The ID of its set of shards. Empty if it is not sharded, or has not joined its set yet."""
 
 
 def node_status(values: dict[str, Any]) -> NodeStatus:

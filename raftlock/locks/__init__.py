@@ -4,6 +4,7 @@ from raftlock.locks.commands.cluster import AUTO, setting_problem
 from raftlock.locks.commands.sweeps import open_sweeps
 from raftlock.locks.context import Applied, Result
 from raftlock.locks.model import ClaimGrant, ClaimWaiter, Grant, KeyLease, Settings, Waiter
+from raftlock.locks.placement import Placement
 from raftlock.locks.queries import OwnLease, RenewalClass, Terms
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.locks.snapshot.writer import SnapshotStream
@@ -13,6 +14,7 @@ from raftlock.locks.versions import (
     CLAIMS_SINCE,
     KEYS_SINCE,
     SETTINGS_SINCE,
+    SHARDS_SINCE,
     SIZE_SINCE,
     UnknownCommand,
     UnknownVersion,
@@ -23,6 +25,7 @@ __all__ = [
     "CLAIMS_SINCE",
     "KEYS_SINCE",
     "SETTINGS_SINCE",
+    "SHARDS_SINCE",
     "SIZE_SINCE",
     "VERSIONS",
     "Applied",
@@ -32,6 +35,7 @@ __all__ = [
     "KeyLease",
     "LockTable",
     "OwnLease",
+    "Placement",
     "RenewalClass",
     "Result",
     "Session",

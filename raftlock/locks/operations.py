@@ -5,10 +5,16 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from raftlock.locks.commands import acquire, cluster, keys, leases, sessions, sweeps
+from raftlock.locks.commands import acquire, cluster, keys, leases, sessions, shards, sweeps
 from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
-from raftlock.locks.versions import CLAIMS_SINCE, KEYS_SINCE, RECOVERY_WAIT_SINCE, SETTINGS_SINCE
+from raftlock.locks.versions import (
+    CLAIMS_SINCE,
+    KEYS_SINCE,
+    RECOVERY_WAIT_SINCE,
+    SETTINGS_SINCE,
+    SHARDS_SINCE,
+)
 from raftlock_wire import requests as r
 
 type Handler = Callable[[State, Any, Context], Result]
@@ -136,6 +142,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
                                since=SETTINGS_SINCE),
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
                                since=RECOVERY_WAIT_SINCE),
+    r.ReplaceShard:  Operation(ADMIN, P.MEMBERS, shards.replace_shard, "reason", since=SHARDS_SINCE),
     r.ReadBackup:    Operation(READ, P.BACKUP, sheddable=True),
 
     r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys,
@@ -161,6 +168,8 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.SweepSession:  Operation(INTERNAL, None, sweeps.sweep_session, "session"),
     r.SweepResource: Operation(INTERNAL, None, sweeps.sweep_resource, "resource"),
     r.Genesis:       Operation(INTERNAL, None, cluster.genesis),
+    r.ShardGenesis:  Operation(INTERNAL, None, shards.shard_genesis),
+    r.SetShards:     Operation(INTERNAL, None, shards.set_shards, since=SHARDS_SINCE),
     r.Recover:       Operation(INTERNAL, None, cluster.recover, "token_floor"),
     r.SetSettings:   Operation(INTERNAL, None, cluster.set_settings, "settings"),
     r.SetVersion:    Operation(INTERNAL, None, cluster.set_version, "version"),

@@ -5,6 +5,7 @@ from itertools import filterfalse
 
 from raftlock.locks.keys.space import KeySpace
 from raftlock.locks.model import Grant, KeyLease, Queued, Settings, Waiter
+from raftlock.locks.placement import Placement
 from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import Grants
 from raftlock.locks.store.ledger import Ledger
@@ -32,6 +33,8 @@ class State:
         self.refuse_until_us = 0
         """After a recovery, acquires are refused until this time on the lease clock (T2)."""
         self.settings = Settings()
+        self.placement: Placement | None = None
+        """None unless the cluster is one of several shards."""
         self.clear()
 
     def clear(self) -> None:

@@ -79,7 +79,7 @@ class LockTable(State):
             answers: list[Result] = []
             applied.answers.append(answers)
             if requests and not self.initialised:
-                check(type(requests[0]) is Genesis, "the first command of a cluster is its genesis")
+                check(isinstance(requests[0], Genesis), "a cluster's first command is its genesis")
             for request in requests:
                 handler = handlers.get(type(request))
                 if handler is None:

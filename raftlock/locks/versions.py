@@ -4,7 +4,7 @@ All nodes must apply a log identically, so new behaviour takes effect only from 
 logged SetVersion. A version stays here as long as a log or a snapshot of it may have to be read.
 """
 
-KNOWN = (1, 6, 7, 8, 9)
+KNOWN = (1, 6, 7, 8, 9, 10)
 """A new cluster starts at 1. No release has written 2 to 5."""
 
 OWNERS_SINCE = 6
@@ -23,6 +23,8 @@ CLAIMS_SINCE = 8
 """Shared locks, semaphores, several names, deadlocks, changes of metadata, and who forced a lock."""
 KEYS_SINCE = 9
 """The key space for etcd's clients."""
+SHARDS_SINCE = 10
+"""A cluster may be one shard of a set."""
 
 
 class UnknownCommand(Exception):

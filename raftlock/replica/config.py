@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from raftlock.locks import Placement
 from raftlock_wire import limits
 from raftlock_wire.ids import NodeId
 
@@ -28,6 +29,8 @@ class ReplicaConfig:
     """The policy, chosen at bootstrap, for when unshipped audit segments reach their limit."""
     first_version: int = 1
     """The cluster's initial state machine version, chosen at bootstrap."""
+    placement: Placement | None = None
+    """The shard that this node is configured to be part of."""
     is_only_peer: bool = False
     """Whether `peers` lists this node alone, so that it would form a new cluster on an empty disk."""
     memory_size: int = 0

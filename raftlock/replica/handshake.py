@@ -1,8 +1,8 @@
 """The first frames on a peer connection, and the rules for which callers to accept.
 
-They are a member's hello, the bootstrap of an empty node, and requests for audit segments. Peers
-are identified by cluster id, node id and incarnation, so that a node that lost its disk, and with
-it its vote, cannot rejoin under its old identity.
+They are a member's hello, the bootstrap of an empty node, requests for audit segments, and the
+reports that shards exchange. Peers are identified by cluster id, node id and incarnation, so that a
+node that lost its disk, and with it its vote, cannot rejoin under its old identity.
 """
 
 from typing import Any, NamedTuple
@@ -30,6 +30,8 @@ VERSION_ASK = 72
 VERSION_TELL = 73
 PLEDGE_ASK = 74
 PLEDGE_TELL = 75
+SHARD_ASK = 76
+SHARD_TELL = 77
 ARRAY_MAX = 16
 """The longest array in a first frame.
 
@@ -122,6 +124,18 @@ class PledgeTell(NamedTuple):
     state_machine_version_max: int
 
 
+class ShardAsk(NamedTuple):
+    """[76, report]: what the leader of another shard knows about its set."""
+
+    report: bytes
+
+
+class ShardTell(NamedTuple):
+    """[77, report]. It is empty if the node has no cluster."""
+
+    report: bytes
+
+
 class BootstrapDone(NamedTuple):
     """[69, ok, why]"""
 
@@ -196,6 +210,8 @@ type FirstFrame = (
     | VersionTell
     | PledgeAsk
     | PledgeTell
+    | ShardAsk
+    | ShardTell
     | None
 )
 _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
@@ -210,6 +226,8 @@ _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
     VERSION_TELL: (VersionTell, (int,)),
     PLEDGE_ASK: (PledgeAsk, ()),
     PLEDGE_TELL: (PledgeTell, (str, str, int)),
+    SHARD_ASK: (ShardAsk, (bytes,)),
+    SHARD_TELL: (ShardTell, (bytes,)),
 }
 _FOUNDING = (PeerHello, BootstrapSet)
 _TRAILING_DEFAULTS: dict[type[Any], tuple[Any, ...]] = {

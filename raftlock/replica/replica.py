@@ -19,7 +19,7 @@ timeout:
 from collections.abc import Callable
 from typing import Any
 
-from raftlock.locks import LockTable
+from raftlock.locks import LockTable, Placement
 from raftlock.raft import AppendEntries, Message, Raft, Ready, Role
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.admission import Admission
@@ -48,6 +48,7 @@ from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.maintenance import Maintenance
 from raftlock.replica.removal import Removal
+from raftlock.replica.shards import placement_of
 from raftlock.replica.stalls import Stalls
 from raftlock.replica.status import ReplicaStatus
 from raftlock.replica.ticks import Ticks
@@ -60,7 +61,7 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId
 from raftlock_wire.membership import Membership
-from raftlock_wire.requests import Genesis, SetSettings, SetVersion
+from raftlock_wire.requests import Genesis, SetSettings, SetVersion, ShardGenesis
 
 CLOSED_AT_ONCE = 1_000
 """Connections closed per turn after an access file revokes their keys.
@@ -192,6 +193,7 @@ class Replica:
             applier=self.applier,
             watches=self.watches,
             key_watches=self.key_watches,
+            placement=config.placement,
             trace=config.trace,
         )
         self._peer_input: list[tuple[NodeId, Message | peer_messages.Forwarded | None]] = []
@@ -403,6 +405,11 @@ class Replica:
         return self.raft.role is Role.LEADER
 
     @property
+    def placement(self) -> Placement | None:
+        """Return the cluster's place in its set of shards, or None if it is not sharded."""
+        return placement_of(self.applier.table, self.config.placement)
+
+    @property
     def serving(self) -> bool:
         """Return whether this node is the leader and has applied an entry of its own term (L5)."""
         return self.leadership.serving
@@ -577,8 +584,10 @@ class Replica:
             wall_us=max(wall_us, self.raft.last_wall_us),
         )
         if not self.table.initialised:
-            ttl_ms = self.config.logged_renewal_ttl_ms
-            self.leadership.batcher.command(Genesis(0, wall_us, ttl_ms))
+            first, place = (0, wall_us, self.config.logged_renewal_ttl_ms), self.config.placement
+            self.leadership.batcher.command(
+                Genesis(*first) if place is None else ShardGenesis(*first, place.shard, place.count)
+            )
             if self.config.first_version > self.table.version:
                 self._propose_version(self.config.first_version)
         self._effects.notice("elected", term=self.raft.term)

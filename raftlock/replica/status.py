@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Protocol
 
+from raftlock.locks import Placement
 from raftlock.raft import Raft, Role
 from raftlock.replica.admission.admission import Admission
 from raftlock.replica.admission.classify import AUDIT_FULL, DISK_FULL
@@ -41,6 +42,10 @@ class ReplicaView(Protocol):
     def ready(self) -> bool:
         """Return whether this node can serve requests."""
 
+    @property
+    def placement(self) -> Placement | None:
+        """Return the cluster's place in its set of shards."""
+
 
 class ReplicaStatus:
     """Reports the state of one replica."""
@@ -69,6 +74,9 @@ class ReplicaStatus:
             "audit_first_index": oldest.entry_index if oldest else 0,
             "audit_first_us": oldest.wall_us if oldest else 0,
         }
+        shard: dict[str, int | str] = {}
+        if (place := replica.placement) is not None:
+            shard = {"shard": place.shard, "shard_count": place.count, "set_id": place.set_id}
         return {
             "id": config.node_id,
             "pid": config.pid,
@@ -89,6 +97,7 @@ class ReplicaStatus:
             "voters": len(raft.membership.voters),
             "voters_up": self._voters_up(),
             **{name: value for name, value in optional.items() if value},
+            **shard,
         }
 
     def could_lead(self) -> bool:

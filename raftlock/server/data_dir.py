@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftlock.audit import AuditDisk, AuditLog, CutRule, RetentionPolicy
-from raftlock.locks import VERSIONS, LockTable, Versions
+from raftlock.locks import VERSIONS, LockTable, Placement, Versions
 from raftlock.raft import Diverged, Raft, RaftConfig, RolledBack
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.jobs import Loaded, load_snapshot
@@ -227,6 +227,9 @@ class DataDir:
                 audit_ships=bool(config.audit_tier),
                 audit_full=self.audit_full,
                 first_version=self.first_version,
+                placement=Placement(config.shard, config.shard_count)
+                if config.shard_peers
+                else None,
                 is_only_peer=config.peer_list.keys() == {self.node_id},
                 memory_size=memory_size,
                 pid=os.getpid(),

@@ -42,6 +42,7 @@ from raftlock.server.runtime.memory import memory_limit
 from raftlock.server.runtime.rlimit import Descriptors, file_limit
 from raftlock.server.runtime.timer import TurnTimer
 from raftlock.server.samples import node_samples
+from raftlock.server.shards.exchange import ShardExchange
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Samples
 from raftlock.transport.client_connection import GatewayConnection
@@ -82,6 +83,7 @@ class Node:
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
         self._self_bootstrap = SelfBootstrap(self, store, self._peer_listener.bootstrap)
+        self._shards: ShardExchange | None = None
         self._identifier = Identifier(self.certificates.to_members, self.wake)
         self._client_listener = ClientListener(self)
         self.meter = Meter()
@@ -144,6 +146,8 @@ class Node:
             await self._stopped.wait()
         finally:
             self._self_bootstrap.stop()
+            if self._shards is not None:
+                self._shards.stop()
             client_server.close()
             peer_server.close()
             self.reloader.stop()
@@ -191,6 +195,7 @@ class Node:
             self._list_gateways()
             self.gateway.start()
         self._peers.follow()
+        self._shards = ShardExchange(self, self._replica)
         gc_policy.begin(self._loop)
         self.meter.watch(self._loop)
         self.wake()
@@ -474,6 +479,10 @@ class Node:
     def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
         """Queue the read of an audit segment part for a peer. Return whether it will be answered."""
         return self.audit_threads is not None and self.audit_threads.asked(connection, ask)
+
+    def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
+        """Answer the leader of another shard. Raise BadFrame."""
+        return handshake.ShardTell(b"") if self._shards is None else self._shards.answer(ask)
 
     def peer_lost(self, peer: NodeId) -> None:
         """Tell the replica that a connection to or from a peer was lost."""

@@ -116,6 +116,13 @@ class Welcome(Answer, kw_only=True):
     limits: Mapping[str, int]
 
 
+class ShardWelcome(Welcome, kw_only=True):
+    """The hello was accepted by a node of a set of shards."""
+
+    shards: Sequence[Any]
+    """A `ShardMap`."""
+
+
 class UnsupportedVersion(Answer, kw_only=True):
     status: int = int(Status.UNSUPPORTED_VERSION)
     final: bool = False

@@ -258,6 +258,12 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "reason": _reason,
     },
     Op.BACKUP: {"cursor": _text(0, limits.CURSOR_SIZE_MAX)},
+    Op.REPLACE_SHARD: {
+        "shard": _integer(0, limits.SHARDS_MAX - 1),
+        "old_cluster_id": _text(1, limits.CLUSTER_ID_SIZE_MAX),
+        "new_cluster_id": _text(1, limits.CLUSTER_ID_SIZE_MAX),
+        "reason": _reason,
+    },
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 

@@ -84,6 +84,10 @@ MEMBERS_RETRY_MS = 100
 
 # Shards
 SHARDS_MAX = 64
+SHARD_ADDRESSES_MAX = 7
+"""The members of a shard, voters first, whose addresses the other shards know."""
+SHARD_FRAME_SIZE_MAX = 256 << 10
+"""The first frame on a sharded node's peer port: room for all those addresses at their longest."""
 
 # Leases
 OFFER_MS_MAX = 2_000

@@ -61,6 +61,8 @@ class Op(IntEnum):
     """Have the node that is asked find out which node is at a peer address."""
     BACKUP = 31
     """A page of what a recovery needs."""
+    REPLACE_SHARD = 60
+    """Give the number of a lost shard to a new cluster."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32
@@ -77,6 +79,8 @@ class Op(IntEnum):
     RENEWALS = 43
     MEMBER_CHANGE = 44
     END_DEADLOCK = 45
+    SHARD_GENESIS = 46
+    SET_SHARDS = 47
 
     # Requests about the key space, which only a node's etcd gateway sends.
     WRITE_KEYS = 48

@@ -364,6 +364,13 @@ class ShortenRecoveryWait(Request, tag=int(Op.SHORTEN_RECOVERY_WAIT)):
     reason: str
 
 
+class ReplaceShard(Request, tag=int(Op.REPLACE_SHARD)):
+    shard: int
+    old_cluster_id: str
+    new_cluster_id: str
+    reason: str
+
+
 class ReadBackup(Request, tag=int(Op.BACKUP)):
     cursor: str
     """Empty to begin a backup."""
@@ -524,6 +531,35 @@ class Genesis(Request, tag=int(Op.GENESIS)):
     logged_renewal_ttl_ms: int
 
 
+class ShardGenesis(Genesis, tag=int(Op.SHARD_GENESIS)):
+    """The first command of a cluster that is one of several shards."""
+
+    shard: int
+    count: int
+
+
+class Shard(Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
+    """What every shard of a set knows about one of them."""
+
+    cluster_id: str
+    generation: int
+    """It grows when another cluster is given this number."""
+    revision: int
+    """It grows when the cluster's addresses change. Only that cluster raises it."""
+    peer_addresses: tuple[str, ...]
+    client_addresses: tuple[str, ...]
+
+
+class SetShards(Request, tag=int(Op.SET_SHARDS)):
+    """Join a set, or learn of changes in it."""
+
+    set_id: str
+    shards: tuple[Shard, ...]
+
+    def fields(self) -> tuple[Any, ...]:
+        return (self.code, self.id, self.set_id, tuple(map(astuple, self.shards)))
+
+
 class Recover(Request, tag=int(Op.NEW_LIFE)):
     """The first command after `raftlock recover` (T2)."""
 
@@ -607,4 +643,6 @@ def from_fields(fields: Sequence[Any]) -> Request:
         request.operation = convert(values[1], KeyOperation)
     elif isinstance(request, EndDeadlock):
         request.cycle = tuple([Edge(*edge) for edge in values[1]])
+    elif isinstance(request, SetShards):
+        request.shards = tuple([Shard(*shard) for shard in values[2]])
     return request

@@ -51,7 +51,7 @@ _REASONS: dict[type[r.Request], str] = {
 }
 """Why a command ended a grant, a wait or a session."""
 
-_SHOWN_AS = {Op.LOGGED_RENEW: Op.RENEW, Op.ACQUIRE_CLAIMS: Op.ACQUIRE}
+_SHOWN_AS = {Op.LOGGED_RENEW: Op.RENEW, Op.ACQUIRE_CLAIMS: Op.ACQUIRE, Op.SHARD_GENESIS: Op.GENESIS}
 _NAMES = {int(op): _SHOWN_AS.get(op, op).name.lower() for op in Op}
 _STATUSES = {int(status): status.name for status in Status}
 _SHOWN = {
@@ -62,11 +62,12 @@ _SHOWN = {
 """The operation and the columns of each logged command."""
 _DERIVED = frozenset(
     {r.ChangeMetadata, r.ForceRelease, r.Recover, r.ChangeSetting, r.ShortenRecoveryWait}
+    | {r.ShardGenesis, r.SetShards, r.ReplaceShard}
 )
 _OK = int(Status.OK)
 _EFFECTS = ("session_end", "expire", "end", "offer", "timeout", "wait_end", "deadlock")
 _WITH_PROBLEM = frozenset(
-    {Status.FORBIDDEN, Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, Status.OVERLOADED}
+    {Status.FORBIDDEN, Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, Status.OVERLOADED, Status.REFUSED}
 )
 
 TIMERS = tuple(sorted(_NAMES[kind.code] for kind in _TIMERS))
@@ -356,6 +357,14 @@ def _add_derived(row: Row, request: r.Request) -> None:
             row |= {"settings": {request.setting: request.value}, "reason": row.pop("reason")}
         case r.ShortenRecoveryWait():
             row |= {"wait_ms": request.remaining_ms, "reason": row.pop("reason")}
+        case r.ShardGenesis():
+            row["settings"] = {"shard": request.shard, "shard_count": request.count}
+        case r.SetShards():
+            clusters = ",".join(shard.cluster_id for shard in request.shards)
+            row["settings"] = {"set_id": request.set_id, "clusters": clusters}
+        case r.ReplaceShard():
+            ids = {"old_cluster_id": request.old_cluster_id, "cluster_id": request.new_cluster_id}
+            row |= {"settings": {"shard": request.shard, **ids}, "reason": row.pop("reason")}
 
 
 def _refused(status: int, fields: _Fields) -> Row:

@@ -30,10 +30,11 @@ from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.own import pack_own
 
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
-CLAIMED, FORCINGS, KEY_SPACE, KEY_LEASES, KEYS, KEY_EVENTS = range(10, 16)
+CLAIMED, FORCINGS, KEY_SPACE, KEY_LEASES, KEYS, KEY_EVENTS, PLACEMENT = range(10, 17)
 FORMATS = 1, 2, 3, 4, 5
 """1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size.
-4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk. 5 adds the key space."""
+4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk. 5 adds the key space,
+and a shard has a PLACEMENT chunk."""
 OUTCOME_TYPES = (type(None), Grant, Waiter, Content, ClaimGrant, ClaimWaiter, ClaimContent)
 """What a slot's outcome may be of. The chunk holds the position in this tuple."""
 STEP_WORK = 500
@@ -85,6 +86,11 @@ def forcings(state: State) -> list[bytes]:
     """Return the chunk of the remembered forcings, if there are any."""
     kept = [(resource, forcing) for (resource, _), forcing in state.forcings.kept.items()]
     return [pack_own((FORCINGS, kept))] if kept else []
+
+
+def placement(state: State) -> list[bytes]:
+    """Return the chunk of the cluster's place in its set, if it is a shard."""
+    return [] if state.placement is None else [pack_own((PLACEMENT, state.placement))]
 
 
 def key_space(state: State) -> Iterator[bytes]:
@@ -168,6 +174,7 @@ def canonical(state: State) -> Iterator[bytes]:
         for session_id in sorted(sessions):
             yield from session(sessions[session_id], in_order=True)
     yield from forcings(state)
+    yield from placement(state)
     yield from key_space(state)
     yield order(state)
 

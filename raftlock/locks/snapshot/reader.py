@@ -7,6 +7,7 @@ from msgspec import convert
 
 from raftlock.locks.keys.space import KeySpace
 from raftlock.locks.model import ClaimGrant, Grant, KeyLease, Outcome, Place, Settings, Waiter
+from raftlock.locks.placement import Placement
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import FullSnapshot, item_count, start_tracking
 from raftlock.locks.state import State
@@ -92,6 +93,8 @@ class SnapshotLoader[Table: State]:
                 (forcings,) = fields
                 kept = convert(forcings, list[tuple[str, Forcing]])
                 table.forcings.kept = {(resource, one.token): one for resource, one in kept}
+            case chunks.PLACEMENT:
+                (table.placement,) = convert(fields, tuple[Placement])
             case chunks.KEY_SPACE:
                 table.keys, table.grants.key_leases = (
                     KeySpace(*convert(fields, tuple[int, int])),

@@ -47,6 +47,7 @@ class SnapshotStream:
         self._version = state.version
         self._head, self._order = chunks.head(state), chunks.order(state)
         self._forcings = chunks.forcings(state)
+        self._placement = chunks.placement(state)
         self._key_space = chunks.key_space(state)
         self._old_grants: list[dict[str, Stored | None]] = [{} for _ in state.grants.buckets]
         """By bucket: what the resources that have changed had at the index."""
@@ -129,6 +130,7 @@ class SnapshotStream:
         yield from self._stream_claimed()
         yield from self._stream_sessions()
         yield from self._forcings
+        yield from self._placement
         for chunk in self._key_space:
             self._work += len(chunk) // _KEY_BYTES_PER_UNIT
             yield chunk

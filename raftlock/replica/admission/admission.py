@@ -5,6 +5,7 @@ Of the log and the disk it knows only whether this node leads, and whether there
 
 from collections.abc import Callable, Sequence
 
+from raftlock.locks import Placement
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.authorization import Rights, refusals_by_rights
@@ -39,6 +40,7 @@ from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
 from raftlock.replica.identify import Identifications
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.shards import placement_of, refusals_by_placement
 from raftlock.replica.tenants.enforcement import Enforcement, Release
 from raftlock.replica.watches.keys.watches import KeyWatches
 from raftlock.replica.watches.watches import Watches
@@ -70,6 +72,7 @@ class Admission:
         applier: Applier,
         watches: Watches,
         key_watches: KeyWatches,
+        placement: Placement | None,
         trace: bool,
     ) -> None:
         """`status` answers NODE_STATUS. With `trace`, the route of each frame is logged."""
@@ -84,6 +87,7 @@ class Admission:
         self._applier = applier
         self._watches = watches
         self._key_watches = key_watches
+        self._configured = placement
         self._trace = trace
         self.inbox = Inbox()
         self.quotas = Enforcement(applier)
@@ -291,6 +295,8 @@ class Admission:
 
     def _screen(self, origin: ClientConnection, frame: ClassifiedFrame) -> ClassifiedFrame:
         """Apply the limits on pages, leases and sessions, and answer what needs no leader."""
+        if origin.local and frame.unlogged:
+            frame = self._own_names(origin, frame)
         refused = self._budget.shed_pages(origin, frame.unlogged, self._applier.table)
         refused += self._budget.shed_renewals(origin, frame.unlogged)
         if origin.local:
@@ -303,6 +309,13 @@ class Admission:
             return frame.without(handled)
         return frame
 
+    def _own_names(self, origin: ClientConnection, frame: ClassifiedFrame) -> ClassifiedFrame:
+        """Refuse the requests for names that this shard does not serve."""
+        placement = placement_of(self._applier.table, self._configured)
+        if placement is None:
+            return frame
+        return self._without(origin, frame, refusals_by_placement(frame.requests, placement))
+
     def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> int:
         """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM.
 
@@ -313,6 +326,7 @@ class Admission:
             self._keep_for_leader(origin, frame)
         elif self._leadership.serving:
             table = self._applier.table
+            frame = self._own_names(origin, frame)
             if table.version < ALL_LOGGED_SINCE:
                 refused = refusals_by_version(frame.logged, table.version)
                 frame = self._without(origin, frame, refused)
@@ -365,7 +379,8 @@ class Admission:
     # Opening and closing connections
 
     def _greet(self, origin: ClientConnection, messages: Sequence[Message]) -> None:
-        answer = self._clients.hello(origin, messages, self._raft.membership)
+        placement = placement_of(self._applier.table, self._configured)
+        answer = self._clients.hello(origin, messages, self._raft.membership, placement)
         origin.in_flight += 1
         self._outbox.answers(origin, [answer])
         if not origin.greeted:

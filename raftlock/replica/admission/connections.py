@@ -2,6 +2,9 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import asdict
+
+from raftlock.locks import Placement
 from raftlock.replica.admission.authorization import Access, Rights, digest_of
 from raftlock.replica.admission.classify import bad_request
 from raftlock.replica.admission.connection import ClientConnection
@@ -9,6 +12,7 @@ from raftlock.replica.admission.decode import Malformed, Message
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.admission.principals import TokenVerdict
 from raftlock.replica.admission.relay import Array, relay
+from raftlock.replica.shards import client_map
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,
@@ -16,6 +20,7 @@ from raftlock_wire.answers import (
     Forbidden,
     Goodbye,
     RoutesLost,
+    ShardWelcome,
     Unknown,
     UnsupportedVersion,
     Welcome,
@@ -117,7 +122,11 @@ class Clients:
             self.local[conn_id].token = verdict
 
     def hello(
-        self, origin: ClientConnection, messages: Sequence[Message], membership: Membership
+        self,
+        origin: ClientConnection,
+        messages: Sequence[Message],
+        membership: Membership,
+        placement: Placement | None,
     ) -> Answer:
         """Answer the first frame of a connection, which must be a single HELLO."""
         request, *others = messages
@@ -149,7 +158,7 @@ class Clients:
         }
         if origin.token is not None:
             bounds[TOKEN_EXPIRES_IN] = origin.token.expires_in_ms
-        return Welcome(
+        welcome = Welcome(
             id=request.id,
             version=version,
             cluster_id=self._cluster_id,
@@ -157,6 +166,10 @@ class Clients:
             nodes=nodes,
             limits=bounds,
         )
+        if placement is None:
+            return welcome
+        shards = client_map(placement, self._cluster_id, with_addresses=not origin.proxied)
+        return ShardWelcome(**asdict(welcome), shards=shards)
 
     def allow(self, access: Access) -> list[ClientConnection]:
         """Apply an access file, and return the connections whose key it no longer lists."""

@@ -2,12 +2,12 @@
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable
 from typing import Protocol
 
 from raftlock.replica.handshake import BootstrapSet, BootstrapTell, PledgeAsk, PledgeTell
 from raftlock.server.bootstrap.rule import Pledge, Report, Wait, decide
+from raftlock.server.bootstrap.wait_log import WaitLog
 from raftlock.server.data_dir import DataDir
 from raftlock.server.net.asking import NoAnswer, conversation
 from raftlock.server.net.peers import PeersHost
@@ -20,9 +20,6 @@ LISTEN_FIRST_S = 1.0
 """Members that `peers` leaves out get this long to connect and so reveal their cluster. They redial several times."""
 POLL_S, POLL_SLOWLY_S = 0.1, 1.0
 """The pause between polls: at first, and once the same wait has been logged."""
-LOG_AFTER_S = 2.0
-"""Shorter waits are part of every bootstrap, and their advice would mislead."""
-LOG_AGAIN_S = 60.0
 
 
 class BootstrapHost(PeersHost, Protocol):
@@ -30,6 +27,9 @@ class BootstrapHost(PeersHost, Protocol):
 
     def fail(self, error: BaseException) -> None:
         """Stop the node."""
+
+    def wake(self) -> None:
+        """Schedule a turn."""
 
 
 class SelfBootstrap:
@@ -44,9 +44,7 @@ class SelfBootstrap:
         self._create = create
         self._dialer = Dialer()
         self._task: asyncio.Task[None] | None = None
-        self._wait: Wait | None = None
-        self._log_at_s = 0.0
-        self._pause_s = POLL_S
+        self._waits = WaitLog()
 
     def start(self) -> None:
         """Begin polling."""
@@ -64,7 +62,7 @@ class SelfBootstrap:
             while self._store.cluster_id is None:
                 answers = await asyncio.gather(*map(self._ask, peers.values()))
                 self._step(dict(zip(peers, answers, strict=True)))
-                await asyncio.sleep(self._pause_s)
+                await asyncio.sleep(POLL_SLOWLY_S if self._waits.is_logged else POLL_S)
         except Exception as error:  # noqa: BLE001 - a disk error or a bug, which a task would swallow
             self._node.fail(error)
 
@@ -88,19 +86,8 @@ class SelfBootstrap:
         if isinstance(step, Pledge):
             store.set_pledge(step.cluster_id)
         elif isinstance(step, Wait):
-            self._report(step)
+            self._waits.report(step)
         elif why := self._create(step):
-            self._report(Wait("cluster_exists", why, "use `raftlock members add`"))
+            self._waits.report(Wait("cluster_exists", why, "use `raftlock members add`"))
         else:
             logs.event(log, "bootstrapped", cluster_id=step.cluster_id)
-
-    def _report(self, wait: Wait) -> None:
-        now_s = time.monotonic()
-        if self._wait is None or wait.why != self._wait.why:
-            self._log_at_s, self._pause_s = now_s + LOG_AFTER_S, POLL_S
-        elif wait != self._wait:
-            self._log_at_s = min(self._log_at_s, now_s + LOG_AFTER_S)
-        self._wait = wait
-        if now_s >= self._log_at_s:
-            self._log_at_s, self._pause_s = now_s + LOG_AGAIN_S, POLL_SLOWLY_S
-            logs.event(log, "waiting", level=logging.WARNING, **wait._asdict())

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 
 from raftlock.transport.hosts import is_host, is_wildcard
-from raftlock_wire.limits import ADDRESS_SIZE_MAX, MEMBERS_MAX, NODE_ID_MAX
+from raftlock_wire.limits import ADDRESS_SIZE_MAX, MEMBERS_MAX, NODE_ID_MAX, SHARDS_MAX
 
 PORT_MAX = 65_535
 
@@ -56,6 +56,26 @@ def parse_nodes(text: str) -> dict[int, str]:
             raise ValueError(f"{address} is listed twice")
         nodes[node_id] = address
     return nodes
+
+
+def parse_shards(text: str) -> list[list[str]]:
+    """Read groups of HOST:PORT, separated by semicolons. Raise ValueError that names the wrong one."""
+    groups = [group.replace(",", " ").split() for group in text.strip().rstrip(";").split(";")]
+    if not 2 <= len(groups) <= SHARDS_MAX:
+        raise ValueError(f"list 2 to {SHARDS_MAX} shards, separated by semicolons")
+    seen: set[str] = set()
+    for number, group in enumerate(groups):
+        if not 1 <= len(group) <= MEMBERS_MAX:
+            raise ValueError(f"shard {number} must have 1 to {MEMBERS_MAX} addresses")
+        for address in group:
+            try:
+                split_advertised(address)
+            except ValueError as error:
+                raise ValueError(f"{address!r:.300} {error}") from error
+            if address in seen:
+                raise ValueError(f"{address} is listed twice")
+            seen.add(address)
+    return groups
 
 
 def format_nodes(nodes: Mapping[int, str]) -> str:

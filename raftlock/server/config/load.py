@@ -8,7 +8,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raftlock.server.config.addresses import parse_nodes, split_address
+from raftlock.server.config.addresses import parse_nodes, parse_shards, split_address
 from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
 from raftlock.server.config.user_paths import expand
 from raftlock.transport.hosts import Networks, canonical, is_host, is_loopback
@@ -27,6 +27,8 @@ class ServerConfig:
     client_address: str = "127.0.0.1:7401"
     peer_address: str = "127.0.0.1:7411"
     peers: str = ""
+    shard: int = 0
+    shard_peers: str = ""
     http_address: str = "127.0.0.1:7421"
     http: str = "on"
     http_hosts: str = ""
@@ -80,6 +82,7 @@ class ServerConfig:
             _ = self.peer_list
         except ValueError as error:
             raise ConfigError("peers", str(error)) from error
+        self._check_shard()
         if self.tls_cert or self.tls_key or self.tls_ca or self.tls_client_ca:
             for name in ("tls_cert", "tls_key", "tls_ca"):
                 if not getattr(self, name):
@@ -107,6 +110,17 @@ class ServerConfig:
                     f"{getattr(self, name)} is already used by {first}: each needs its own port"
                 )
                 raise ConfigError(name, problem)
+
+    def _check_shard(self) -> None:
+        try:
+            count = self.shard_count
+        except ValueError as error:
+            raise ConfigError("shard_peers", str(error)) from error
+        if self.shard >= count:
+            listed = f"lists shards 0 to {count - 1}" if self.shard_peers else "is not set"
+            raise ConfigError("shard", f"is {self.shard}, but shard_peers {listed}")
+        if self.shard and self.etcd_address:
+            raise ConfigError("etcd_address", "etcd's keys live in shard 0: set it only there")
 
     def _check_store_access(self) -> None:
         from raftlock.audit.stores.store import BadStoreLocation, parse_endpoint, parse_region
@@ -163,6 +177,16 @@ class ServerConfig:
         return parse_nodes(self.peers) if self.peers else {}
 
     @property
+    def shard_peer_list(self) -> list[list[str]]:
+        """Return the peer addresses of each shard in `shard_peers`."""
+        return parse_shards(self.shard_peers) if self.shard_peers else []
+
+    @property
+    def shard_count(self) -> int:
+        """Return the number of shards, which is 1 for a cluster that is not sharded."""
+        return len(self.shard_peer_list) or 1
+
+    @property
     def proxies(self) -> Networks:
         """Return the ranges in trusted_proxies."""
         return Networks.parse(self.trusted_proxies)
@@ -198,6 +222,8 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
                 f"is required: set it in the file, with {setting.option} or with {setting.variable}",
             )
     values = {name: known[name].parse(value) for name, value in values.items()}
+    if values.get("shard_peers") and "shard" not in values:
+        raise ConfigError("shard", "is required with shard_peers: give this node's shard, from 0")
     known["data_dir"].check(values["data_dir"])
     config = ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
     is_local = all(is_loopback(host) for host, _ in config.listeners.values())

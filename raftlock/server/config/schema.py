@@ -11,7 +11,7 @@ from typing import Any
 from raftlock.server.config.addresses import split_address, split_advertised
 from raftlock.server.config.user_paths import data_directory, expand
 from raftlock.transport.hosts import Networks, is_host
-from raftlock_wire.limits import LEADER_PREFERENCES
+from raftlock_wire.limits import LEADER_PREFERENCES, SHARDS_MAX
 
 EXAMPLE_WIDTH = 100
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -167,6 +167,23 @@ SETTINGS = (
         doc="The ID and peer address of every node, as 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT. Empty "
         "nodes with the same list form a cluster once all of them are up. It does not change the "
         "members of an existing cluster.",
+    ),
+    Setting(
+        name="shard",
+        kind=int,
+        high=SHARDS_MAX - 1,
+        default=0,
+        doc="The number of this node's shard, counted from 0. It is required with shard_peers, and "
+        "fixed when the shard's cluster is created.",
+    ),
+    Setting(
+        name="shard_peers",
+        kind=str,
+        default="",
+        doc="The peer addresses of every shard in order, with semicolons between shards: "
+        "a:7411,b:7411,c:7411;a:7412,b:7412,c:7412. It fixes the number of shards. The addresses "
+        "only start the set, which then follows its shards' members. Without it, the cluster is "
+        "not sharded.",
     ),
     Setting(
         name="http_address",

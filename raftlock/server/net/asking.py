@@ -14,7 +14,7 @@ from raftlock.transport.dialer import Dialer
 from raftlock.transport.frames import frame
 from raftlock.transport.tls import HUNG_UP, why_of
 from raftlock_wire.errors import BadFrame
-from raftlock_wire.limits import HELLO_FRAME_SIZE_MAX
+from raftlock_wire.limits import SHARD_FRAME_SIZE_MAX
 
 ANSWER_TIMEOUT_S = 3.0
 _NOT_A_PEER_PORT = "it is not the peer port of a node"
@@ -34,7 +34,7 @@ class Conversation:
         """Send a handshake request, and return its answer."""
         self._transport.write(frame(handshake.encode(question)))
         size = int.from_bytes(await self._reader.readexactly(4), "big")
-        if size > HELLO_FRAME_SIZE_MAX:
+        if size > SHARD_FRAME_SIZE_MAX:
             raise NoAnswer(_NOT_A_PEER_PORT)
         answer = handshake.decode(await self._reader.readexactly(size))
         if not isinstance(answer, expected):

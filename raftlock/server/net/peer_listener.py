@@ -38,6 +38,9 @@ class PeerPortHost(PeersHost, Protocol):
     def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
         """Queue the read of an audit segment part. Return whether it will be answered."""
 
+    def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
+        """Answer the leader of another shard. Raise BadFrame."""
+
 
 class PeerListener:
     """The `ConnectionHandler` of all inbound connections on the peer port."""
@@ -57,9 +60,12 @@ class PeerListener:
 
     def incoming(self) -> Connection:
         """Create the protocol for a new connection."""
+        is_sharded = self._node.config.shard_count > 1
         return Connection(
             self,
-            frame_size_max=limits.HELLO_FRAME_SIZE_MAX,
+            frame_size_max=limits.SHARD_FRAME_SIZE_MAX
+            if is_sharded
+            else limits.HELLO_FRAME_SIZE_MAX,
             close_backlog_size=limits.WRITE_BUFFER_CLOSE_SIZE,
             silence_ms=limits.PEER_SILENCE_MS,
         )
@@ -113,6 +119,8 @@ class PeerListener:
                 self._accept(connection, message)
             case handshake.AuditAsk():
                 self._audit_asked(connection, message)
+            case handshake.ShardAsk():
+                self._shard_asked(connection, message)
             case _:
                 self._reject(connection, "bad_frame", "the first frame is not a handshake request")
 
@@ -200,6 +208,12 @@ class PeerListener:
             self._reject(connection, *refusal)
         elif not self._node.audit_asked(connection, ask):
             connection.abort()
+
+    def _shard_asked(self, connection: Connection, ask: handshake.ShardAsk) -> None:
+        try:
+            connection.send(handshake.encode(self._node.shard_asked(ask)))
+        except BadFrame as error:
+            self._reject(connection, "bad_frame", str(error))
 
     def _accept(self, connection: Connection, hello: handshake.PeerHello) -> None:
         store, replica = self._store, self._node.replica

@@ -57,6 +57,10 @@ class NodeHandlers:
             raise Problem("unavailable", "this node is being stopped")
         if not replica.ready:
             raise Problem("unavailable", "this node has no leader that can serve requests")
+        if replica.placement is not None and not replica.placement.serves:
+            raise Problem(
+                "unavailable", "this shard has not joined its set: its leader's log says why"
+            )
         if wait_ms := replica.table.refuses_ms:
             raise Problem(
                 "unavailable",

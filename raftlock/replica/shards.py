@@ -1,0 +1,83 @@
+"""What a shard refuses, and what it tells clients about its set.
+
+A leader checks every request here before it is logged or answered. The check needs no counterpart in apply,
+because a shard's number and count never change.
+"""
+
+from collections.abc import Sequence
+
+from raftlock.locks import LockTable, Placement
+from raftlock_wire.answers import Answer, BadRequest, Overloaded
+from raftlock_wire.requests import (
+    Acquire,
+    AcquireClaims,
+    Describe,
+    Get,
+    KeyRequest,
+    LeaseRequest,
+    List,
+    Request,
+    Watch,
+)
+from raftlock_wire.shards import ShardMap, ShardRoute, mixed_keys, shard_of
+
+NOT_JOINED = "shards"
+JOIN_RETRY_MS = 100
+
+_NAMED = (Acquire, LeaseRequest, AcquireClaims, Get, Describe)
+_ABOUT_THE_TABLE = (*_NAMED, List, Watch, KeyRequest)
+
+
+def placement_of(table: LockTable, configured: Placement | None) -> Placement | None:
+    """Return the cluster's placement. Before its first command, a leader is about to log the `configured` one."""
+    return table.placement if table.initialised else configured
+
+
+def refusals_by_placement(requests: Sequence[Request], placement: Placement) -> list[Answer]:
+    """Return the answers to requests for names that this shard does not serve."""
+    refused: dict[int, Answer] = {}
+    serves = placement.serves
+    for request in requests:
+        if serves:
+            if refusal := _misplaced(request, placement):
+                refused[request.id] = refusal
+        elif isinstance(request, _ABOUT_THE_TABLE):
+            refused[request.id] = Overloaded(
+                id=request.id, retry_after_ms=JOIN_RETRY_MS, reason=NOT_JOINED
+            )
+    # Requests are removed from their frame by id, so two that share one are both refused.
+    return [refused[one.id] for one in requests if one.id in refused] if refused else []
+
+
+def _misplaced(request: Request, placement: Placement) -> BadRequest | None:
+    if isinstance(request, _NAMED):
+        name = request.resource
+    elif type(request) is Watch and not request.prefix:
+        name = request.name
+    else:
+        return None
+    if type(request) is AcquireClaims and (
+        problem := mixed_keys([claim.resource for claim in request.claims])
+    ):
+        return BadRequest(id=request.id, final=False, field="claims", problem=problem)
+    number = shard_of(name, placement.count)
+    if number == placement.shard:
+        return None
+    problem = (
+        f"this name belongs to shard {number} of {placement.count}, and this is shard {placement.shard}: "
+        "use a client that routes between shards, or HTTP"
+    )
+    return BadRequest(id=request.id, final=False, field="resource", problem=problem)
+
+
+def client_map(placement: Placement, cluster_id: str, *, with_addresses: bool) -> ShardMap:
+    """Return the set as the answer to a hello states it."""
+    routes = [
+        ShardRoute(one.cluster_id, one.generation, one.client_addresses if with_addresses else ())
+        for one in placement.shards
+    ]
+    unjoined = [
+        ShardRoute(cluster_id if number == placement.shard else "", 0, ())
+        for number in range(placement.count)
+    ]
+    return ShardMap(placement.set_id, placement.shard, routes or unjoined)
