@@ -33,7 +33,7 @@ SECTIONS = {
         "leader": ("commands.locks.elections:leader", "Print the value of an election's leader."),
     },
     "Cluster": {
-        "dev": ("commands.cluster.dev:dev", "Run a local cluster for development, until Ctrl-C."),
+        "dev": ("commands.cluster.dev.command:dev", "Run a local cluster for development, until Ctrl-C."),
         "status": ("commands.cluster.status:status", "Show the role and health of each node."),
         "members": ("commands.cluster.members:members_group", "List or change cluster members, or transfer leadership."),
         "settings": ("commands.cluster.settings:settings_group", "Show or change cluster-wide settings."),

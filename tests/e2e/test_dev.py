@@ -1,5 +1,6 @@
 """`raftlock dev`: what a person sees of a cluster on this machine, and how it ends when it cannot begin."""
 
+import asyncio
 import contextlib
 import json
 import os
@@ -13,21 +14,24 @@ from pathlib import Path
 
 import pytest
 
+from raftlock.cli.commands.cluster.dev.layout import PORTS_PER_SHARD
+from raftlock.client.async_client import fetch_status
 from tests.e2e.conftest import PORTS, free_ports
 from tests.pem import Signer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("dev")]
 
 
-def base_port() -> int:
-    """Return a port that is free, as are the ones 10, 20 and 30 above it, which are this process's own, too."""
+def base_port(shards: int = 1) -> int:
+    """Return a port from which a layout of one-node shards finds free ports, all of them this process's own."""
+    offsets = range(0, shards * PORTS_PER_SHARD, 10)
     while True:
         (port,) = free_ports(1)
-        if port % PORTS.step >= PORTS.step - 30:
+        if port % PORTS.step >= PORTS.step - offsets[-1]:
             continue
         with contextlib.suppress(OSError), contextlib.ExitStack() as taken:
-            for number in (port, port + 10, port + 20, port + 30):
-                taken.enter_context(socket.create_server(("127.0.0.1", number)))
+            for offset in offsets:
+                taken.enter_context(socket.create_server(("127.0.0.1", port + offset)))
             return port
 
 
@@ -78,6 +82,24 @@ def test_a_killed_node_comes_back_and_sigterm_ends_all(tmp_path: Path) -> None:
     assert (ready["endpoints"], code) == ([f"127.0.0.1:{port}"], 0)
     assert ready["http"] == [f"http://127.0.0.1:{port + 20}"]
     assert any("node 1 lost (signal SIGKILL)" in line for line in seen)
+
+
+def test_a_set_has_formed_when_it_is_ready_and_a_killed_shard_comes_back(tmp_path: Path) -> None:
+    port = base_port(shards=2)
+    with dev(tmp_path, port, "--shards", "2", "--etcd", "--json") as process:
+        *_, leads, last = lines_until(process, r'\{"event": "cluster ready')
+        ready = json.loads(last)
+        statuses = [asyncio.run(fetch_status(one, timeout=60)) for one in ready["endpoints"]]
+        os.kill(statuses[1].pid, signal.SIGKILL)
+        lines_until(process, r'\{"event": "shard 1 node 1 back')
+        process.send_signal(signal.SIGTERM)
+        code = process.wait(timeout=60)
+
+    assert ready["shards"] == [[f"127.0.0.1:{port}"], [f"127.0.0.1:{port + 40}"]]
+    assert (ready["etcd"], code) == ([f"127.0.0.1:{port + 30}"], 0)
+    assert [status.shard for status in statuses] == [0, 1]
+    assert statuses[0].set_id == statuses[1].set_id != ""
+    assert "shard 1 node 1 leads" in leads
 
 
 def test_a_closed_terminal_ends_all_in_order(tmp_path: Path) -> None:

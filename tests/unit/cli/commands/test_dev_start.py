@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from raftlock.cli.commands.cluster import dev
-from raftlock.cli.commands.cluster.dev import DevCluster
+from raftlock.cli.commands.cluster.dev import cluster as dev
+from raftlock.cli.commands.cluster.dev.cluster import DevCluster
+from raftlock.cli.commands.cluster.dev.layout import Layout, Node
 
 APPLIED = 20
 
@@ -19,21 +20,17 @@ def a_node(applied: Iterator[int], tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(dev, "POLL_S", 0.001)
     # No time at all: only what a look finds can put the end off.
     monkeypatch.setattr(dev, "READY_TIMEOUT_S", 0.0)
-    cluster: Any = DevCluster(1, tmp_path, 7401, restart=False)
+    cluster: Any = DevCluster(Layout(tmp_path, 1, 7401), restart=False)
 
-    async def ask(node_id: int) -> Any:
+    async def ask(node: Node) -> Any:
         index = next(applied)
         serves = index == APPLIED
         return SimpleNamespace(
-            id=node_id, pid=1, role="leader", term=1, healthy=serves, applied_index=index
+            id=node.id, pid=1, role="leader", term=1, healthy=serves, applied_index=index, set_id=""
         )
 
-    def leads(_: Any) -> None:
-        cluster._stopping.set()
-
-    cluster._processes[1] = SimpleNamespace(pid=1)
+    monkeypatch.setattr(cluster._processes, "pid", lambda _: 1)
     monkeypatch.setattr(cluster, "_ask", ask)
-    monkeypatch.setattr(cluster, "_leads", leads)
     return cluster
 
 
@@ -41,7 +38,7 @@ async def test_a_long_log_is_waited_for(tmp_path: Path, monkeypatch: pytest.Monk
     """With ten million locks a start takes minutes: a cluster that was given up then could never start again."""
     cluster = a_node(iter(range(1, APPLIED + 1)), tmp_path, monkeypatch)
 
-    assert await cluster._watch() == 0
+    assert [node.id for node in await cluster._wait_until_serving()] == [1]
 
 
 async def test_nodes_that_stand_still_are_given_up(
@@ -51,7 +48,7 @@ async def test_nodes_that_stand_still_are_given_up(
     cluster = a_node(chain([1], repeat(2)), tmp_path, monkeypatch)
 
     with pytest.raises(SystemExit) as ended:
-        await cluster._watch()
+        await cluster._wait_until_serving()
 
     assert (ended.value.code, f"the nodes' logs are in {tmp_path}" in capsys.readouterr().err) == (
         1,

@@ -1,0 +1,1 @@
+"""`raftlock dev`: a local cluster, or a set of shards, with one process per node."""
