@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import Any
 
-from msgspec.structs import replace
-
 from raftlock.locks.commands.keys import keep_unleased
 from raftlock.locks.context import Context
 from raftlock.locks.state import State
@@ -63,9 +61,6 @@ def shorten_recovery_wait(state: State, request: ShortenRecoveryWait, _: Context
     """Bring the end of the wait after a recovery forward (T2). A duplicate cannot prolong it."""
     until_us = state.stamp_us + request.remaining_ms * 1_000
     state.refuse_until_us = min(state.refuse_until_us, until_us)
-    if state.placement is not None and (wait_ms := state.placement.wait_ms):
-        # Otherwise the whole wait would start again when this shard joins its set.
-        state.placement = replace(state.placement, wait_ms=min(wait_ms, request.remaining_ms))
     return RecoveryWait(id=request.id, remaining_ms=state.refuses_ms)
 
 

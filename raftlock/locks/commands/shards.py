@@ -22,17 +22,19 @@ def set_shards(state: State, request: SetShards, _: Context) -> Answer:
     """Join a set, or take over newer records of its shards."""
     if (before := state.placement) is not None:
         state.placement = after = before.learn(request.set_id, request.shards)
-        if after.serves and not before.set_id and (wait_ms := _wait_ms(after)):
-            state.refuse_until_us = max(state.refuse_until_us, state.stamp_us + wait_ms * 1_000)
+        if after.serves and not before.set_id:
+            _succeed(state, after)
     return Answer(id=0)
 
 
-def _wait_ms(joined: Placement) -> int:
-    """Return how long after joining the holders of a predecessor may still be working (T2)."""
-    if joined.wait_ms is not None:
-        return joined.wait_ms
+def _succeed(state: State, joined: Placement) -> None:
+    """Stay clear of the leases and tokens of a predecessor, which may have run until now (S3)."""
+    if joined.wait_ms is None and not joined.shards[joined.shard].generation:
+        return
     # An empty cluster knows nothing of its predecessor's leases.
-    return TTL_MS_MAX if joined.shards[joined.shard].generation else 0
+    wait_ms = TTL_MS_MAX if joined.wait_ms is None else joined.wait_ms
+    state.refuse_until_us = max(state.refuse_until_us, state.stamp_us + wait_ms * 1_000)
+    state.token = max(state.token, state.wall_us)
 
 
 def replace_shard(state: State, request: ReplaceShard, _: Context) -> Answer:

@@ -9,6 +9,7 @@ from raftlock.testing.mutants import (
     lease_bugs,
     member_bugs,
     raft_bugs,
+    shard_bugs,
     table_bugs,
     version_bugs,
 )
@@ -27,6 +28,7 @@ BUGS: dict[str, Mutant] = {
         answer_bugs,
         claim_bugs,
         key_bugs,
+        shard_bugs,
     )
     for mutant in module.BUGS
 }

@@ -17,6 +17,9 @@ from raftlock_wire.requests import (
     ChangeSetting,
     EndDeadlock,
     Release,
+    ReplaceShard,
+    SetShards,
+    ShardGenesis,
     ShortenRecoveryWait,
 )
 from tests.unit.locks.kit import ID, Log
@@ -52,7 +55,8 @@ def test_each_version_has_the_commands_that_it_was_released_with() -> None:
     """Its logs must stay readable, and its older members must know every command."""
     first, sixth, seventh, eighth = (set(VERSIONS[version].handlers) for version in (1, 6, 7, 8))
 
-    assert (len(first), sixth ^ first, seventh ^ sixth) == (
+    # A shard's first command raises the version itself, and no older member can be in a shard.
+    assert (len(first - {ShardGenesis}), sixth ^ first, seventh ^ sixth) == (
         20,
         {ChangeSetting},
         {ShortenRecoveryWait},
@@ -63,6 +67,7 @@ def test_each_version_has_the_commands_that_it_was_released_with() -> None:
         Op.GRANT_LEASE,
         Op.REVOKE_LEASE,
     }
+    assert VERSIONS[10].handlers.keys() ^ VERSIONS[9].handlers.keys() == {SetShards, ReplaceShard}
     assert eighth ^ seventh == {AcquireClaims, ChangeMetadata, EndDeadlock}
 
 

@@ -53,10 +53,10 @@ class Answer(NamedTuple):
     names: tuple[str, ...]
 
     def names_of(self, count: int) -> tuple[str, ...]:
-        """Return the names for a message with so many elements. A last `forcing`, `activity` or `rate_max` is optional."""
+        """Return the names for a message with so many elements. Some last ones are optional."""
         return (
             self.names[:-1]
-            if self.names[count:] in [("forcing",), ("activity",), ("rate_max",)]
+            if self.names[count:] in [("forcing",), ("activity",), ("rate_max",), ("shards",)]
             else self.names
         )
 

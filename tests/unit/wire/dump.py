@@ -89,7 +89,7 @@ def _names(document: Document, direction: str, message: Piece, codes: dict[int, 
     answers = (*document.requests[codes[first]].answers, *document.any_answers)
     final = message.children[2].value
     answer = next(a for a in answers if a.status == status and final in a.finals)
-    return ["id", status, "final", *answer.names]
+    return ["id", status, "final", *answer.names_of(len(message.children) - 3)]
 
 
 def _value_lines(document: Document, value: Piece, depth: int, name: str) -> list[str]:

@@ -17,7 +17,7 @@ GOLDEN = Path(__file__).with_name("golden")
 def frames() -> dict[str, str]:
     """Return each vector of wire/vectors, as file and name, and the SHA-256 of its bytes."""
     found: dict[str, str] = {}
-    for file in sorted(vectors.FILES):
+    for file in sorted(vectors.FRAME_FILES):
         times: Counter[str] = Counter()
         for vector in vectors.load(file):
             times[vector["name"]] += 1

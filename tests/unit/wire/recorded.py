@@ -48,10 +48,16 @@ class Recorder:
     """A cluster, one greeted connection of it, and what was recorded there."""
 
     def __init__(
-        self, nodes: int = 1, *, serving: bool = True, audit: bool = False, version: int = 7
+        self,
+        nodes: int = 1,
+        *,
+        serving: bool = True,
+        audit: bool = False,
+        version: int = 7,
+        shard: int | None = None,
     ) -> None:
         """Released vectors never change, so a scenario stays with the version of its first recording."""
-        self.served = Served(nodes, audit=audit, version=version)
+        self.served = Served(nodes, audit=audit, version=version, shard=shard)
         self.node = self.served.until_served() if serving else 1
         self.found: list[Recorded] = []
         self._next_id = 1
@@ -529,6 +535,28 @@ def _watches(r: Recorder) -> None:
     r.ask("watch on a node that is cut off", Op.WATCH, 3, False, "jobs/1", None)
 
 
+def _shards(r: Recorder) -> None:
+    def hello(name: str) -> None:
+        request = (Op.HELLO, 1, 1, 1, None, None, CLIENT_NAME)
+        r.found.append(
+            Recorded(name, request, r.served.send(r.served.connect(), pack([request]))[0])
+        )
+
+    session, old, new = r.session(), f"{1:032x}", f"{2:032x}"
+    hello("hello of a shard that has not joined its set")
+    r.acquire("acquire on a shard that has not joined its set", (session, 0, 1), "b")
+    shards = [
+        (cluster_id, 0, 0, (f"192.0.2.1:{7411 + n}",), (f"192.0.2.1:{7401 + n}",))
+        for n, cluster_id in enumerate((r.served.replicas[1].config.cluster_id, old))
+    ]
+    r.served.command((int(Op.SET_SHARDS), 0, f"{3:032x}", shards))
+    hello("hello of a shard")
+    r.acquire("acquire of another shard's name", (session, 0, 1), "a")
+    r.claim("acquire of different placement keys", 0, ("{c}:1", 1, 1), ("{g}:1", 1, 1))
+    r.ask("replace a shard", Op.REPLACE_SHARD, 1, old, new, "its disks are lost")
+    r.ask("replace a shard that has changed", Op.REPLACE_SHARD, 1, old, f"{4:032x}", "too late")
+
+
 _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _connection: Recorder,
     _sessions: Recorder,
@@ -553,6 +581,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _transfer: Recorder,
     _tokens: Recorder,
     _quotas: Recorder,
+    _shards: lambda: Recorder(version=10, shard=0),
 }
 
 

@@ -42,8 +42,14 @@ class Served:
     """The cluster. Node 1 alone leads at once; of several, one is elected when time is moved."""
 
     def __init__(
-        self, nodes: int = 1, *, audit: bool = False, version: int = max(VERSIONS)
+        self,
+        nodes: int = 1,
+        *,
+        audit: bool = False,
+        version: int = max(VERSIONS),
+        shard: int | None = None,
     ) -> None:
+        """With `shard`, it is that one of two shards, and has not joined a set."""
         self.now_us = START_US
         self.replicas: dict[int, Replica] = {}
         self.frames: dict[int, list[bytes]] = {}
@@ -67,6 +73,8 @@ class Served:
                 # The recorded vectors carry times that follow from these.
                 election_min_ms=150,
                 election_max_ms=300,
+                shard=shard or 0,
+                shard_peers="" if shard is None else "192.0.2.1:7411;192.0.2.1:7412",
             )
             for i in range(1, nodes + 1)
         }

@@ -34,6 +34,7 @@ INTERNAL = {
     "LEADER_PREFERENCES",
     "PEER_FRAME_SIZE_MAX",
     "PRINCIPAL_SIZE_MAX",
+    "SHARD_FRAME_SIZE_MAX",
     "TLS_HANDSHAKES_MAX",
     "PEER_SILENCE_MS",
     "PEER_CALLERS_MAX",
@@ -74,7 +75,7 @@ def _names(codes: dict[int, Any]) -> dict[int, str]:
 def test_codes_are_those_of_the_code() -> None:
     """Statuses, requests and events have the numbers and names that the document gives them.
 
-    Codes from 32 on are internal to the cluster.
+    Codes 32 to 59 are internal to the cluster.
     """
     commands_of_the_log = {op for op in Op if op not in FIELDS}
 
@@ -169,7 +170,7 @@ _MEANING: dict[str, Callable[[Any], bool]] = {
     "cluster_id": lambda v: len(v) == 32,
     "cause": lambda v: " " not in v,
     "goodbye": lambda v: " " not in v,
-    "reason": lambda v: v in ("queue", "restore", "table_size", "version", RATE),
+    "reason": lambda v: v in ("queue", "restore", "table_size", "version", "shards", RATE),
     "field": lambda v: " " not in v,
     "problem": lambda v: " " in v,
     "why": lambda v: " " in v,

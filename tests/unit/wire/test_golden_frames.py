@@ -22,7 +22,7 @@ def test_a_released_frame_is_still_there(release: str) -> None:
     assert lost(json.loads((GOLDEN / f"{release}.json").read_text()), frames()) == []
 
 
-@pytest.mark.parametrize("name", sorted(vectors.FILES))
+@pytest.mark.parametrize("name", sorted(vectors.FRAME_FILES))
 def test_a_dropped_or_changed_frame_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """In each file: without its first vector, and with another byte at the end of its last one."""
     released = frames()

@@ -59,6 +59,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.Checked, Op.CHECK, "OK OFFERED"),
     (answers.Forced, Op.FORCE_RELEASE, "OK"),
     (answers.Welcome, Op.HELLO, "OK"),
+    (answers.ShardWelcome, Op.HELLO, "OK"),
     (answers.UnsupportedVersion, Op.HELLO, "UNSUPPORTED_VERSION"),
     (answers.Renewed, Op.RENEW, "OK"),
     (answers.LockFound, Op.GET, "OK"),

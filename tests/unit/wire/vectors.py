@@ -8,6 +8,7 @@ from typing import Any
 
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op
+from raftlock_wire.shards import placement_key, shard_of
 from tests.unit.wire import document as doc
 from tests.unit.wire import samples
 from tests.unit.wire.dump import frame_lines
@@ -49,6 +50,22 @@ def _vector(name: str, encoded: bytes, **more: Any) -> Vector:
 def requests() -> list[Vector]:
     """Return frames of good requests."""
     return [_vector(name, pack(said), payload=said) for name, said in samples.GOOD.items()]
+
+
+def placement() -> list[Vector]:
+    """Return names with their placement keys and shards."""
+    names = (
+        "order:1", "{order:1}:pay", "ship:{order:1}", "a{b}c{d}", "{}x{y}", "{{a}}", "}a{", "{open", "{}",
+        "größe", "{锁}:1", "🔒", *(f"job/{n}" for n in range(8)),
+    )  # fmt: skip
+    return [
+        {
+            "name": name,
+            "key": placement_key(name),
+            "shards": {str(count): shard_of(name, count) for count in (1, 2, 3, 7, 64)},
+        }
+        for name in names
+    ]
 
 
 def encodings() -> list[Vector]:
@@ -102,7 +119,7 @@ def session() -> list[Vector]:
     ]
 
 
-FILES = {
+FRAME_FILES = {
     "requests": requests,
     "encodings": encodings,
     "invalid": invalid,
@@ -110,6 +127,7 @@ FILES = {
     "events": events,
     "session": session,
 }
+FILES = {**FRAME_FILES, "placement": placement}
 
 
 def example_session() -> list[Frame]:

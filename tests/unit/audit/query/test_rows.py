@@ -52,8 +52,8 @@ def test_every_operation_has_a_name_to_ask_for() -> None:
     assert OPERATIONS == (
         "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "compact_keys", "deadlock",
         "delete", "end", "expire", "force_release", "genesis", "grant_lease", "lease_end", "members", "membership", "new_life", "offer", "open_session",
-        "promote_member", "put", "refusals", "release", "remove_member", "renew", "renewals", "revoke_lease", "session_end", "set_settings",
-        "set_version", "shorten_recovery_wait", "timeout", "wait_end", "write_keys",
+        "promote_member", "put", "refusals", "release", "remove_member", "renew", "renewals", "replace_shard", "revoke_lease", "session_end", "set_settings",
+        "set_shards", "set_version", "shorten_recovery_wait", "timeout", "wait_end", "write_keys",
     )  # fmt: skip
     assert TIMERS == (
         "end_deadlock", "expire_lock", "expire_session", "sweep_resource", "sweep_session", "wait_timeout",
