@@ -22,11 +22,6 @@ LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 """In every node's certificate, for health checks and forwarded ports."""
 
 
-def node_folder(node: Node) -> str:
-    """Return the name of a node's folder."""
-    return f"node{node.id}"
-
-
 def client_folder(name: str) -> str:
     """Return the name of a client's folder."""
     return f"client-{name}"
@@ -60,7 +55,7 @@ class Folders:
             f"{ADMIN}.apikey": f"{key}\n".encode(),
         }
         folders = cls(out, plan, admin)
-        nodes = {node_folder(node): folders._node_files(node) for node in plan.nodes}
+        nodes = {plan.folder_of(node): folders._node_files(node) for node in plan.nodes}
         admin = {**admin, **folders._client_pair(ADMIN), **folders._plan_files()}
         create_folders(out, {**nodes, ADMIN: admin})
         return folders
@@ -87,7 +82,7 @@ class Folders:
         """Write the folders of new or replacement nodes, which `plan` includes."""
         self._check_access_file()
         self.plan = plan
-        create_folders(self.out, {node_folder(node): self._node_files(node) for node in new})
+        create_folders(self.out, {plan.folder_of(node): self._node_files(node) for node in new})
         replace_files(self.out / ADMIN, self._plan_files())
 
     def add_client(self, name: str) -> None:
@@ -102,7 +97,7 @@ class Folders:
 
     def renew(self) -> list[str]:
         """Replace every certificate and its key, and no other file but the plan. Return the folders' names."""
-        pairs = {node_folder(node): self._node_pair(node) for node in self.plan.nodes}
+        pairs = {self.plan.folder_of(node): self._node_pair(node) for node in self.plan.nodes}
         pairs |= {client_folder(name): self._client_pair(name) for name in self.plan.clients}
         pairs[ADMIN] = {**self._client_pair(ADMIN), PLAN: texts.plan_file(self.plan).encode()}
         for name, files in pairs.items():
@@ -119,7 +114,7 @@ class Folders:
         except ConfigError as error:
             raise InitError(error.problem) from error
         for node in self.plan.nodes:
-            copy = self.out / node_folder(node) / ACCESS
+            copy = self.out / self.plan.folder_of(node) / ACCESS
             differs = copy.exists() and copy.read_bytes() != self._admin_files[ACCESS]
             if differs and copy.stat().st_mtime_ns > master.stat().st_mtime_ns:
                 raise InitError(
@@ -146,7 +141,7 @@ class Folders:
 
     def _node_pair(self, node: Node) -> dict[str, bytes]:
         hosts = (node.host, *self.plan.extra_names, *LOCAL_NAMES)
-        issued = issue(self._node_ca, node_folder(node), days=self.plan.days, hosts=hosts)
+        issued = issue(self._node_ca, self.plan.folder_of(node), days=self.plan.days, hosts=hosts)
         self.expiry = issued.certificate.not_valid_after_utc
         return _pair("node", issued)
 

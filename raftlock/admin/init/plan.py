@@ -1,16 +1,16 @@
-"""The nodes and options of a cluster. The administrator's folder keeps them, for renewals and new nodes."""
+"""The nodes and options of a cluster, or of a set of shards. The administrator's folder keeps them, for renewals and new nodes."""
 
 import re
 from collections.abc import Iterable
-from itertools import combinations, count
+from itertools import combinations
 
-from msgspec import Struct, structs
+from msgspec import Struct
 
 from raftlock.server.config.addresses import PORT_MAX
 from raftlock.transport.hosts import canonical, ip_of, is_host, is_loopback, is_wildcard
-from raftlock_wire.limits import MEMBERS_MAX, NODE_ID_MAX
+from raftlock_wire.limits import MEMBERS_MAX, NODE_ID_MAX, SHARDS_MAX
 
-CLIENT_PORT = 7401
+DATA_DIR = "data"
 PEER_OFFSET, HTTP_OFFSET = 10, 20
 """How far a node's other ports are above its client port, as with the defaults 7401, 7411 and 7421."""
 NAME_SIZE_MAX = 253
@@ -31,6 +31,9 @@ class Node(Struct, frozen=True, forbid_unknown_fields=True):
     host: str
     port: int
     """The client port."""
+    shard: int = 0
+    leads: bool = False
+    """Whether it is its shard's preferred leader."""
 
     @property
     def ports(self) -> tuple[int, int, int]:
@@ -58,15 +61,43 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
 
     nodes: tuple[Node, ...] = ()
     extra_names: tuple[str, ...] = ()
-    data_dir: str = "data"
+    data_dir: str = DATA_DIR
     days: int = 365
     mtls: bool = False
     clients: tuple[str, ...] = ()
+    shards: int = 1
+
+    @property
+    def is_sharded(self) -> bool:
+        """Return whether there are several shards."""
+        return self.shards > 1
+
+    def nodes_of(self, shard: int) -> list[Node]:
+        """Return the nodes of one shard."""
+        return [node for node in self.nodes if node.shard == shard]
+
+    def describe(self, node: Node) -> str:
+        """Return a node's name in a sentence."""
+        return f"node {node.id} of shard {node.shard}" if self.is_sharded else f"node {node.id}"
+
+    def folder_of(self, node: Node) -> str:
+        """Return the name of a node's folder."""
+        return f"shard{node.shard}-node{node.id}" if self.is_sharded else f"node{node.id}"
+
+    def data_dir_of(self, node: Node) -> str:
+        """Return a node's data directory. Shards share hosts, so each gets its own part of one that the user named."""
+        if self.is_sharded and self.data_dir != DATA_DIR:
+            return f"{self.data_dir.rstrip('/')}/shard{node.shard}"
+        return self.data_dir
 
     def check(self) -> None:
         """Raise ValueError unless these nodes can run together."""
-        if not 1 <= len(self.nodes) <= MEMBERS_MAX:
-            raise ValueError(f"a cluster has 1 to {MEMBERS_MAX} nodes")
+        if not 1 <= self.shards <= SHARDS_MAX:
+            raise ValueError(f"shards must be from 1 to {SHARDS_MAX}")
+        for shard in range(self.shards):
+            if not 1 <= len(self.nodes_of(shard)) <= MEMBERS_MAX:
+                whose = f"shard {shard} must have" if self.is_sharded else "a cluster has"
+                raise ValueError(f"{whose} 1 to {MEMBERS_MAX} nodes")
         if not 1 <= self.days <= DAYS_MAX:
             raise ValueError(f"days must be from 1 to {DAYS_MAX}")
         parse_names(",".join(self.extra_names))
@@ -74,67 +105,30 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
             parse_client(name)
         for node in self.nodes:
             _check_node(node)
+            if not 0 <= node.shard < self.shards:
+                raise ValueError(f"node {node.id} is in shard {node.shard}, which does not exist")
         for one, other in combinations(self.nodes, 2):
             self._check_pair(one, other)
 
     def _check_pair(self, one: Node, other: Node) -> None:
-        both = f"nodes {one.id} and {other.id}"
-        if one.id == other.id:
-            raise ValueError(f"node {one.id} is listed twice")
+        both = f"{self.describe(one)} and {self.describe(other)}"
+        if (one.shard, one.id) == (other.shard, other.id):
+            raise ValueError(f"{self.describe(one)} is listed twice")
         if one.collides(other):
             raise ValueError(
                 f"{both} need the same port on {one.host}: each uses PORT, PORT+{PEER_OFFSET} and PORT+{HTTP_OFFSET}"
             )
         if is_loopback(one.host) != is_loopback(other.host):
             raise ValueError(f"{both} cannot reach each other: only one has a loopback address")
-        if one.shares_host(other) and self.data_dir.startswith(("/", "~")):
-            raise ValueError(f"{both} would share {self.data_dir}: leave out --data-dir")
-
-    def with_nodes(self, text: str, *, replace: bool = False) -> tuple[Plan, list[Node]]:
-        """Return the plan with the nodes in a list of [ID=]HOST[:PORT], and those nodes. Raise ValueError.
-
-        With `replace`, a node takes the place of the one with its ID, and by default its port.
-        """
-        entries = _split("=".join(part.strip() for part in text.split("=")))
-        if not 1 <= len(entries) <= MEMBERS_MAX:
-            raise ValueError(f"list 1 to {MEMBERS_MAX} hosts, separated by commas")
-        nodes, new = list(self.nodes), []
-        for entry in entries:
-            node_id, host, port = _parse_entry(entry)
-            if node_id is None:
-                node_id = max((node.id for node in nodes), default=0) + 1
-            for old in self.nodes:
-                if replace and old.id == node_id and old in nodes and old not in new:
-                    nodes.remove(old)
-                    port = old.port if port is None and old.host == host else port
-            node = (
-                _on_free_port(node_id, host, nodes) if port is None else Node(node_id, host, port)
-            )
-            nodes.append(node)
-            new.append(node)
-        plan = structs.replace(self, nodes=tuple(sorted(nodes, key=lambda node: node.id)))
-        plan.check()
-        return plan, new
+        directory = self.data_dir_of(one)
+        is_same = directory.startswith(("/", "~")) and directory == self.data_dir_of(other)
+        if is_same and one.shares_host(other):
+            raise ValueError(f"{both} would share {directory}: leave out --data-dir")
 
 
-def _on_free_port(node_id: int, host: str, others: list[Node]) -> Node:
-    candidates = (Node(node_id, host, port) for port in count(CLIENT_PORT))
-    return next(node for node in candidates if not any(map(node.collides, others)))
-
-
-def _split(text: str) -> list[str]:
+def split_list(text: str) -> list[str]:
+    """Return the entries of a list, which commas or white space separate."""
     return text.removeprefix("\ufeff").replace(",", " ").split()
-
-
-def _parse_entry(entry: str) -> tuple[int | None, str, int | None]:
-    if "://" in entry:
-        raise ValueError(f"{entry!r} is a URL: write HOST or HOST:PORT, without the scheme")
-    numbered = re.fullmatch("([0-9]{1,9})=(.*)", entry)
-    node_id, rest = (int(numbered[1]), numbered[2]) if numbered else (None, entry)
-    # The last group of an IPv6 address without brackets is no port.
-    if with_port := re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,9})", rest):
-        return node_id, _host(with_port[1]), int(with_port[2])
-    return node_id, _host(rest), None
 
 
 def _check_node(node: Node) -> None:
@@ -142,11 +136,11 @@ def _check_node(node: Node) -> None:
         raise ValueError(f"a node ID must be a number from 1 to {NODE_ID_MAX}, not {node.id}")
     if not 1 <= node.port <= (port_max := PORT_MAX - HTTP_OFFSET):
         raise ValueError(f"the port of node {node.id} must be from 1 to {port_max}")
-    if _host(node.host) != node.host:
-        raise ValueError(f"write {node.host!r} as {_host(node.host)}")
+    if parse_host(node.host) != node.host:
+        raise ValueError(f"write {node.host!r} as {parse_host(node.host)}")
 
 
-def _host(text: str) -> str:
+def parse_host(text: str) -> str:
     """Return a host as certificates and addresses spell it. Raise ValueError."""
     if not text.isascii():
         raise ValueError(f"{text!r} is not ASCII: write an international name in its xn-- form")
@@ -162,8 +156,8 @@ def _host(text: str) -> str:
 def parse_names(text: str, known: Iterable[str] = ()) -> tuple[str, ...]:
     """Return `known` and the host names, *.DOMAIN patterns and IP addresses in a list. Raise ValueError."""
     names = dict.fromkeys(known)
-    for entry in _split(text):
-        host = _host(entry.removeprefix("*."))
+    for entry in split_list(text):
+        host = parse_host(entry.removeprefix("*."))
         if entry.startswith("*.") and (ip_of(host) is not None or "." not in host):
             raise ValueError(f"{entry!r} matches nothing: write it like *.example.com")
         names[f"*.{host}" if entry.startswith("*.") else host] = None

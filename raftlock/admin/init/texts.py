@@ -24,12 +24,12 @@ def node_config(plan: Plan, node: Node) -> str:
     if ip_of(node.host) is None and not is_loopback(node.host):
         http = f"0.0.0.0:{node.ports[2]}"
         listen = 'listen_host = "0.0.0.0"  # on an IPv6 network "::", and [::] in http_address\n'
-    peers = "".join(f"  {other.id}={other.addresses[1]}\n" for other in plan.nodes)
+    peers = "".join(f"  {other.id}={other.addresses[1]}\n" for other in plan.nodes_of(node.shard))
     return f'''\
-# The configuration of raftlock node {node.id}. `raftlock config example` describes every setting.
+# The configuration of raftlock {plan.describe(node)}. `raftlock config example` describes every setting.
 node_id = {node.id}
 relative_to = "config"  # paths start at this file's folder
-data_dir = {_toml(plan.data_dir)}
+data_dir = {_toml(plan.data_dir_of(node))}
 
 client_address = "{client}"
 peer_address = "{peer}"
@@ -38,12 +38,28 @@ http_address = "{http}"
 # Empty nodes form the cluster once all of these are up.
 peers = """
 {peers}"""
-
+{_shard_settings(plan, node) if plan.is_sharded else ""}
 tls_cert = "node.pem"
 tls_key = "node.key"
 tls_ca = "ca.pem"
 {"" if plan.mtls else "# "}tls_client_ca = "client-ca.pem"  # requires a certificate from every client
 access = "access.toml"
+'''
+
+
+def _shard_settings(plan: Plan, node: Node) -> str:
+    shard_peers = ";\n".join(
+        "  " + ",".join(member.addresses[1] for member in plan.nodes_of(shard))
+        for shard in range(plan.shards)
+    )
+    preference = "prefer" if node.leads else "neutral"
+    return f'''
+shard = {node.shard}
+# Where to find each shard, in order. One reachable member of each is enough.
+shard_peers = """
+{shard_peers}
+"""
+leader_preference = "{preference}"  # one node of each shard is preferred, to spread the leaders over the machines
 '''
 
 
@@ -65,14 +81,15 @@ may = {_toml(MAY)}
 def plan_file(plan: Plan) -> str:
     """Return the plan as TOML."""
     lines = ["# What `raftlock init` needs for --renew and --add. Nodes do not read this file."]
-    lines += [
-        f"{name} = {_toml(getattr(plan, name))}"
-        for name in plan.__struct_fields__
-        if name != "nodes"
-    ]
+    left_out = {"nodes"} if plan.is_sharded else {"nodes", "shards", "shard", "leads"}
+
+    def fields(struct: Plan | Node) -> list[str]:
+        names = (name for name in struct.__struct_fields__ if name not in left_out)
+        return [f"{name} = {_toml(getattr(struct, name))}" for name in names]
+
+    lines += fields(plan)
     for node in plan.nodes:
-        lines += ["", "[[nodes]]"]
-        lines += [f"{name} = {_toml(getattr(node, name))}" for name in node.__struct_fields__]
+        lines += ["", "[[nodes]]", *fields(node)]
     return "\n".join(lines) + "\n"
 
 

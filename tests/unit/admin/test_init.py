@@ -80,6 +80,13 @@ def test_hosts_as_people_type_them_give_valid_configurations(tmp_path, nodes, pe
         (("--nodes", "a", "--extra-names", "lb:443"), "not a host name"),
         (("--nodes", "a", "--days", "4000"), "at most 3650"),
         (("--renew", "--mtls"), "only to a new cluster"),
+        (("--renew", "--shards", "2"), "back up and recover"),
+        (("--nodes", "a", "--shard", "2"), "use --shards"),
+        (("--nodes", "a", "--shards", "65"), "64"),
+        (("--nodes", "a,b", "--shards", "2", "--replicas", "3"), "needs 3 hosts"),
+        (("--nodes", "a,b,c,d,e,f,g", "--shards", "2"), "more than the 6 nodes"),
+        (("--nodes", "a:65515", "--shards", "2"), "from 1 to 65515"),
+        (("--nodes", "a,a", "--shards", "2", "--data-dir", "/d"), "would share /d/shard0"),
     ],
 )
 def test_bad_options_write_nothing(tmp_path, words, problem):

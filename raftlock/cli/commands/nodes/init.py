@@ -10,6 +10,7 @@ import click
 
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Integer, Text, UserPath, json_option
+from raftlock_wire.limits import MEMBERS_MAX, SHARDS_MAX
 
 if TYPE_CHECKING:
     from raftlock.admin.init.folders import Folders
@@ -24,9 +25,24 @@ if TYPE_CHECKING:
     "are 10 and 20 higher. A repeated host gets the next free ports.",
 )
 @click.option(
+    "--shards",
+    type=Integer(1, SHARDS_MAX),
+    metavar="N",
+    help="Create a set of N shards, which share the hosts. The count is fixed once they have started.",
+)
+@click.option(
+    "--replicas",
+    type=Integer(1, MEMBERS_MAX),
+    metavar="N",
+    help="The number of nodes in each shard. Default: 3, or one for each host if there are fewer.",
+)
+@click.option(
     "--add",
     metavar="[ID=]HOST[:PORT]",
     help="Write the folder of a new node, or with an existing ID, of a replacement.",
+)
+@click.option(
+    "--shard", type=Integer(0, SHARDS_MAX - 1), metavar="N", help="With --add, the node's shard."
 )
 @click.option(
     "--add-client", metavar="NAME", help="Write a folder with a client certificate, for mTLS."
@@ -52,13 +68,16 @@ if TYPE_CHECKING:
     "--data-dir",
     type=Text(),
     metavar="PATH",
-    help="Where each node keeps its data. Default: data, in its folder.",
+    help="Where each node keeps its data. Default: data, in its folder. Shard N uses PATH/shardN.",
 )
 @click.option("--mtls", is_flag=True, help="Require a certificate from every client.")
 @json_option
 def init(
     nodes: str | None,
+    shards: int | None,
+    replicas: int | None,
     add: str | None,
+    shard: int | None,
     add_client: str | None,
     renew: bool,
     out: Path,
@@ -77,6 +96,7 @@ def init(
     \b
     Examples:
       raftlock init --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --out cluster
+      raftlock init --nodes a,b,c,d,e,f --shards 4 --out cluster
       raftlock init --renew --out cluster
       raftlock init --add 10.0.0.4 --out cluster
 
@@ -88,24 +108,32 @@ def init(
     """
     # Imported here, so that --help works in a client-only installation.
     from raftlock.admin.init.folders import Folders
+    from raftlock.admin.init.layout import with_first_nodes
     from raftlock.admin.init.plan import InitError, Plan, parse_client
 
     if [nodes is not None, add is not None, add_client is not None, renew].count(True) != 1:
         raise click.UsageError("give exactly one of --nodes, --add, --add-client and --renew")
     if nodes is None and (mtls or data_dir is not None):
         raise click.UsageError("--mtls and --data-dir apply only to a new cluster, with --nodes")
+    if nodes is None and (shards or replicas):
+        raise click.UsageError(
+            "--shards and --replicas apply only to a new cluster, with --nodes. To add a node to a shard, use --shard. "
+            "To change the number of shards, back up and recover (see docs/shards.md)"
+        )
+    if add is None and shard is not None:
+        raise click.UsageError("--shard applies only to --add. To create a set, use --shards")
     try:
         if nodes is not None:
-            plan = _with_options(Plan(data_dir=_data_dir(data_dir), mtls=mtls), extra_names, days)
+            plan = Plan(data_dir=_data_dir(data_dir), mtls=mtls, shards=shards or 1)
             with _option("--nodes"):
-                plan, _ = plan.with_nodes(nodes)
+                plan = with_first_nodes(_with_options(plan, extra_names, days), nodes, replicas)
             folders = Folders.create(out, plan)
             names, text = _created(folders)
         else:
             folders = Folders.open(out)
             folders.plan = _with_options(folders.plan, extra_names, days)
             if add is not None:
-                names, text = _add(folders, add)
+                names, text = _add(folders, add, shard)
             elif add_client is not None:
                 with _option("--add-client"):
                     name = parse_client(add_client)
@@ -131,10 +159,11 @@ def _option(flag: str) -> Iterator[None]:
 
 
 def _data_dir(text: str | None) -> str:
+    from raftlock.admin.init.plan import DATA_DIR
     from raftlock.server.config.user_paths import expand
 
     if text is None:
-        return "data"
+        return DATA_DIR
     with _option("--data-dir"):
         if Path(expand(text)) == Path():
             raise ValueError("name a directory that holds nothing but the node's data")
@@ -159,22 +188,22 @@ def _path(path: Path) -> str:
     return printable(shlex.quote(str(path)))
 
 
-def _describe(out: Path, nodes: list[Node] | tuple[Node, ...]) -> tuple[list[str], str]:
+def _describe(folders: Folders, nodes: list[Node] | tuple[Node, ...]) -> tuple[list[str], str]:
     """Return the nodes' folders, and a line for each."""
-    from raftlock.admin.init.folders import node_folder
-
-    names = [node_folder(node) for node in nodes]
+    names = [folders.plan.folder_of(node) for node in nodes]
     return names, "\n".join(
         "  {}  for {} (client port {}, peer {}, HTTP {})".format(
-            _path(out / name), node.host, *node.ports
+            _path(folders.out / name), node.host, *node.ports
         )
+        + (", preferred leader" if node.leads else "")
         for name, node in zip(names, nodes, strict=True)
     )
 
 
 def _created(folders: Folders) -> tuple[list[str], str]:
     out = folders.out
-    names, lines = _describe(out, folders.plan.nodes)
+    names, lines = _describe(folders, folders.plan.nodes)
+    is_sharded = folders.plan.is_sharded
     text = f"""\
 Wrote:
 {lines}
@@ -182,24 +211,40 @@ Wrote:
 
 Next, copy each node's folder to its machine and start the node there:
   raftlock server --config {names[0]}/raftlock.toml
-When all are up, they form the cluster. Then, here:
+When all are up, they form the {"set" if is_sharded else "cluster"}. Then, here:
   . {_path(out / "admin" / "env.sh")}
   raftlock status"""
+    if is_sharded and len({node.host for node in folders.plan.nodes}) < len(names):
+        text += (
+            "\n\nGive each node a memory limit, as deploy/raftlock@.service does. Otherwise, nodes that share a machine\n"
+            "each size their lock table as if they were alone."
+        )
     return [*names, "admin"], text
 
 
-def _add(folders: Folders, entries: str) -> tuple[list[str], str]:
+def _add(folders: Folders, entries: str, shard: int | None) -> tuple[list[str], str]:
+    from raftlock.admin.init.layout import with_more_nodes
+
     before = folders.plan
+    if shard is None and before.is_sharded:
+        raise click.UsageError(f"say which shard gets the node: --shard 0 to {before.shards - 1}")
+    shard = shard or 0
+    if shard >= before.shards:
+        raise click.UsageError(
+            f"--shard: there is no shard {shard}; the last is {before.shards - 1}"
+        )
+    members = before.nodes_of(shard)
+    flag = f" --shard {shard}" if before.is_sharded else ""
     with _option("--add"):
-        plan, new = before.with_nodes(entries, replace=True)
+        plan, new = with_more_nodes(before, entries, shard)
     folders.add_nodes(plan, new)
-    names, lines = _describe(folders.out, new)
+    names, lines = _describe(folders, new)
     steps = []
     for node in new:
-        if any(old.id == node.id for old in before.nodes):
-            steps.append(f'  raftlock members remove {node.id} --reason "replaced"')
+        if any(old.id == node.id for old in members):
+            steps.append(f'  raftlock members remove {node.id}{flag} --reason "replaced"')
         peer = shlex.quote(node.addresses[1])
-        steps.append(f'  raftlock members add {peer} --promote --reason "new node"')
+        steps.append(f'  raftlock members add {peer}{flag} --promote --reason "new node"')
     text = f"""\
 Wrote:
 {lines}
@@ -211,9 +256,16 @@ Then, here:
   . {_path(folders.out / "admin" / "env.sh")}
 {"\n".join(steps)}"""
     if plan.nodes != before.nodes:
-        text += f"\nCopy `peers` from {names[0]}/raftlock.toml into the other nodes' configuration."
-        if len(before.nodes) == 1:
+        whose = (
+            f"the configuration of shard {shard}'s other nodes"
+            if flag
+            else "the other nodes' configuration"
+        )
+        text += f"\nCopy `peers` from {names[0]}/raftlock.toml into {whose}."
+        if len(members) == 1:
             text += " Do this first, and restart the node."
+        if flag:
+            text += "\nThe other shards learn the new address by themselves. Update `shard_peers` on all nodes when you can."
     return names, text
 
 
