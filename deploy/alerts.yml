@@ -1,22 +1,23 @@
 # Prometheus alerting rules (see docs/monitoring.md). They expect every node to be scraped under job="raftlock".
+# In a set of shards, every target also needs the label `shard`, with its shard's number.
 groups:
   - name: raftlock-service
     rules:
       - alert: RaftlockNoLeader
         # If all nodes are down there is no raftlock_serving series, so fall back on `up`.
-        expr: (sum(raftlock_serving{job="raftlock"}) or 0 * sum(up{job="raftlock"})) == 0
+        expr: (sum by (shard) (raftlock_serving{job="raftlock"}) or 0 * sum by (shard) (up{job="raftlock"})) == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "The cluster has no leader."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The cluster has no leader."
           description: "No lock is granted or renewed. Holders keep their locks until their leases run out. A majority of the nodes must be running and able to reach each other's peer ports."
       - alert: RaftlockTwoLeaders
-        expr: sum(raftlock_serving{job="raftlock"}) > 1
+        expr: sum by (shard) (raftlock_serving{job="raftlock"}) > 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "More than one node reports that it is the leader."
-          description: "A partitioned leader steps down within an election timeout, and cannot grant locks without a quorum. If this persists, check that the scraped nodes belong to one cluster."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}More than one node reports that it is the leader."
+          description: "A partitioned leader steps down within an election timeout, and cannot grant locks without a quorum. If this persists, check that the scraped nodes belong to one cluster, or that each has its shard as the label `shard`."
       - alert: RaftlockNodeDown
         expr: up{job="raftlock"} == 0
         for: 1m
@@ -39,22 +40,22 @@ groups:
           summary: "Node {{ $labels.peer }} refuses connections from {{ $labels.instance }}."
           description: "The usual causes are another cluster's data directory, a replaced disk or an incompatible version. The log says which."
       - alert: RaftlockMemberTwice
-        expr: sum(increase(raftlock_peer_connections_refused_total{job="raftlock", reason="twice"}[5m])) > 0
+        expr: sum by (shard) (increase(raftlock_peer_connections_refused_total{job="raftlock", reason="twice"}[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Two processes run as the same member."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Two processes run as the same member."
           description: "A copy of a data directory was started. The member can vote twice, and locks may be lost. Stop the copy; peer_refused in the other nodes' logs names the node and both addresses."
       - alert: RaftlockMemberRolledBack
         expr: raftlock_member_rolled_back{job="raftlock"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.peer }} has lost log entries that it had acknowledged."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Node {{ $labels.peer }} has lost log entries that it had acknowledged."
           description: "It was started on an older copy of its data directory. Remove it, and add it again with an empty one."
       - alert: RaftlockRecoveryWait
-        expr: max(raftlock_recovery_wait_seconds{job="raftlock"}) > 0
+        expr: max by (shard) (raftlock_recovery_wait_seconds{job="raftlock"}) > 0
         labels: {severity: critical}
         annotations:
-          summary: "The recovered cluster grants no lock for another {{ $value | humanizeDuration }}."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The recovered cluster grants no lock for another {{ $value | humanizeDuration }}."
           description: "It waits for the old cluster's leases to expire. If you know that they expire sooner, use raftlock shorten-wait."
       - alert: RaftlockReloadFailed
         expr: raftlock_reload_failed{job="raftlock"} == 1
@@ -77,54 +78,81 @@ groups:
           summary: "A certificate in {{ $labels.field }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           description: "New connections will then fail, including those between nodes. Replace the file; no restart is needed."
       - alert: RaftlockElections
-        expr: sum(increase(raftlock_elections_total{job="raftlock"}[15m])) > 3
+        expr: sum by (shard) (increase(raftlock_elections_total{job="raftlock"}[15m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "The leader changes often."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The leader changes often."
           description: "The usual causes are slow disks, packet loss and stalled machines."
       - alert: RaftlockMemberBehind
         expr: raftlock_replication_lag_entries{job="raftlock"} > 10000
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.peer }} is {{ $value }} log entries behind."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Node {{ $labels.peer }} is {{ $value }} log entries behind."
           description: "Its CPU, disk or network cannot keep up with the load."
+
+  - name: raftlock-shards
+    rules:
+      - alert: RaftlockShardNotJoined
+        expr: max by (shard) (raftlock_shard_joined{job="raftlock"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} has not joined its set, and grants no locks."
+          description: "A new set forms once every shard has a leader and can reach the others' peer ports. A recovered or empty shard of an existing set waits for raftlock shards replace."
+      - alert: RaftlockTwoSets
+        expr: count(count by (set_id) (raftlock_shard_info{job="raftlock", set_id!=""})) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes belong to more than one set of shards."
+          description: "Two sets can grant the same lock. After a recovery, stop every node of the old set. If both sets are meant to run, scrape them as different jobs."
+      - alert: RaftlockShardLabelWrong
+        # Prometheus renames the node's own label to exported_shard if the target has one too.
+        expr: >-
+          label_replace(raftlock_shard_info{job="raftlock"}, "shard", "$1", "exported_shard", "(.+)")
+          unless on (shard, instance) up{job="raftlock"}
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is in shard {{ $labels.shard }}, but is not scraped with that label."
+          description: "The other alerts tell shards apart by it. Set the label `shard` on this target in the scrape configuration."
 
   - name: raftlock-load
     rules:
       - alert: RaftlockOverloaded
-        expr: sum by (instance) (rate(raftlock_refusals_total{job="raftlock", reason="queue"}[1m])) > 0
+        expr: sum by (shard, instance) (rate(raftlock_refusals_total{job="raftlock", reason="queue"}[1m])) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is shedding load because its queues are full."
       - alert: RaftlockTableNearlyFull
-        expr: max(raftlock_table_size_bytes{job="raftlock"} / (raftlock_table_size_max_bytes{job="raftlock"} > 0)) > 0.8
+        expr: max by (shard) (raftlock_table_size_bytes{job="raftlock"} / (raftlock_table_size_max_bytes{job="raftlock"} > 0)) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The lock table is at {{ $value | humanizePercentage }} of its limit."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The lock table is at {{ $value | humanizePercentage }} of its limit."
           description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."
       - alert: RaftlockTableFull
-        expr: max(raftlock_table_size_bytes{job="raftlock"} / (raftlock_table_size_max_bytes{job="raftlock"} > 0)) >= 0.99
+        expr: max by (shard) (raftlock_table_size_bytes{job="raftlock"} / (raftlock_table_size_max_bytes{job="raftlock"} > 0)) >= 0.99
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The lock table is full: new sessions and acquires are refused."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The lock table is full: new sessions and acquires are refused."
           description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."
       - alert: RaftlockKeySpaceNearlyFull
-        expr: max(raftlock_key_space_size_bytes{job="raftlock"} / raftlock_key_space_size_max_bytes{job="raftlock"}) > 0.8
+        expr: max by (shard) (raftlock_key_space_size_bytes{job="raftlock"} / raftlock_key_space_size_max_bytes{job="raftlock"}) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The etcd key space is at {{ $value | humanizePercentage }} of its quota."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The etcd key space is at {{ $value | humanizePercentage }} of its quota."
           description: "At the quota, writes that add data are refused, and so are new etcd locks. Delete keys with etcdctl del."
       - alert: RaftlockKeyLeasesNearlyFull
-        expr: max(raftlock_key_leases{job="raftlock"} / raftlock_key_leases_max{job="raftlock"}) > 0.8
+        expr: max by (shard) (raftlock_key_leases{job="raftlock"} / raftlock_key_leases_max{job="raftlock"}) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "etcd leases are at {{ $value | humanizePercentage }} of their quota."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}etcd leases are at {{ $value | humanizePercentage }} of their quota."
           description: "Some clients take a lease for every attempt to lock and never revoke it. Shorten their TTL, or let them retry less often."
       - alert: RaftlockEtcdGatewayDown
         expr: raftlock_etcd_gateway_up{job="raftlock"} == 0
@@ -144,11 +172,11 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "Leases expire later than their TTL."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Leases expire later than their TTL."
           description: "More leases are due than the log can commit. They expire late, in deadline order, and never early."
       - alert: RaftlockStalls
         expr: >-
-          histogram_quantile(0.99, sum by (instance, le) (rate(raftlock_loop_stall_seconds_bucket{job="raftlock"}[5m])))
+          histogram_quantile(0.99, sum by (shard, instance, le) (rate(raftlock_loop_stall_seconds_bucket{job="raftlock"}[5m])))
           > 0.05
         for: 5m
         labels: {severity: warning}
@@ -157,7 +185,7 @@ groups:
           description: "The machine is short of CPU, or is being paused. Stalls over 50 ms do not count against leases, so leases expire later."
       - alert: RaftlockConnectionsRefused
         expr: >-
-          sum by (instance, reason)
+          sum by (shard, instance, reason)
           (rate(raftlock_client_connections_refused_total{job="raftlock", reason=~"limit|unread|version|cluster_id|access_key|token_backlog|jwks_unavailable"}[5m]))
           > 0.1
         for: 5m
@@ -166,7 +194,7 @@ groups:
           summary: "{{ $labels.instance }} refuses client connections: {{ $labels.reason }}."
       - alert: RaftlockPeerPortAbused
         expr: >-
-          sum by (instance, reason)
+          sum by (shard, instance, reason)
           (rate(raftlock_peer_connections_refused_total{job="raftlock", reason=~"limit|no_hello|bad_frame|frame_too_large"}[5m]))
           > 0.1
         for: 5m
@@ -177,7 +205,7 @@ groups:
       - alert: RaftlockHttpBug
         # A status code's series first appears with the value 1, which increase() does not see.
         expr: >-
-          sum by (instance, route) (
+          sum by (shard, instance, route) (
           increase(raftlock_http_requests_total{job="raftlock", code="500"}[15m]) > 0
           or raftlock_http_requests_total{job="raftlock", code="500"}
           unless raftlock_http_requests_total{job="raftlock", code="500"} offset 15m)
@@ -196,7 +224,7 @@ groups:
           description: "A leader refuses new acquires and transfers leadership. Renewals and releases continue for one more segment."
       - alert: RaftlockDiskSlow
         expr: >-
-          histogram_quantile(0.99, sum by (instance, le) (rate(raftlock_wal_sync_duration_seconds_bucket{job="raftlock"}[5m])))
+          histogram_quantile(0.99, sum by (shard, instance, le) (rate(raftlock_wal_sync_duration_seconds_bucket{job="raftlock"}[5m])))
           > 0.1
         for: 5m
         labels: {severity: warning}
@@ -223,10 +251,10 @@ groups:
           summary: "{{ $labels.instance }} deleted audit segments that were not shipped."
           description: "The store is unavailable, audit_full is drop_oldest, and audit_size was reached or the disk is nearly full. audit_gap in the log names the segments; another node may still have them."
       - alert: RaftlockAuditFull
-        expr: max(raftlock_audit_full{job="raftlock"} * on (instance) raftlock_serving{job="raftlock"}) > 0
+        expr: max by (shard) (raftlock_audit_full{job="raftlock"} * on (shard, instance) raftlock_serving{job="raftlock"}) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Acquires are refused until more of the audit log is shipped."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Acquires are refused until more of the audit log is shipped."
           description: "Unshipped segments fill the leader's disk; ship_failed in its log says why. Restore access to the store, or enlarge the disk."
       - alert: RaftlockAuditFetchRefused
         expr: increase(raftlock_audit_fetch_refused_total{job="raftlock"}[15m]) > 0
@@ -235,15 +263,15 @@ groups:
           summary: "{{ $labels.instance }} fetched audit segments that failed verification."
           description: "They were discarded. audit_fetch_refused in the log names the peer; run raftlock audit verify there."
       - alert: RaftlockAuditShipBehind
-        expr: max(raftlock_audit_ship_lag_seconds{job="raftlock"}) > 900
+        expr: max by (shard) (raftlock_audit_ship_lag_seconds{job="raftlock"}) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Audit segments have been waiting for upload for over 15 minutes."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Audit segments have been waiting for upload for over 15 minutes."
           description: "The store is unavailable, slow or rejecting requests. ship_failed in the leader's log says why."
       - alert: RaftlockAuditShipConflict
         expr: >-
-          sum by (instance, kind)
+          sum by (shard, instance, kind)
           (increase(raftlock_audit_ship_failures_total{job="raftlock", kind=~"conflict|refused|damaged"}[15m])) > 0
         labels: {severity: critical}
         annotations:
@@ -256,11 +284,11 @@ groups:
           summary: "The shipper of {{ $labels.instance }} keeps crashing."
           description: "shipper_ended in the log has the exit code. The shipper needs about 500 MB of memory for a segment."
       - alert: RaftlockAuditShipHole
-        expr: max(raftlock_audit_ship_missing_entries{job="raftlock"}) > 0
+        expr: max by (shard) (raftlock_audit_ship_missing_entries{job="raftlock"}) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "Audit records are missing from both the store and the leader."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}Audit records are missing from both the store and the leader."
           description: "No running node has them. A stopped node may; otherwise record the loss with raftlock audit give-up."
       - alert: RaftlockClockBehind
         expr: raftlock_wall_clock_behind_seconds{job="raftlock"} > 5

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 FILE = Path(__file__).parent / "grafana-dashboard.json"
 COLUMNS = 24
 HEIGHT = 7
-OF = '{job="$job", instance=~"$instance"}'
+OF = '{job="$job", shard=~"$shard", instance=~"$instance"}'
 KEY_OPERATIONS = "write_keys|read_keys|compact_keys|grant_lease|revoke_lease|read_lease|list_leases"
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 
@@ -36,6 +36,16 @@ def rate(metric: str, by: str, *, labels: str = "") -> str:
     return f"sum by ({by}) (rate({now(metric, labels=labels)}[$__rate_interval]))"
 
 
+def total(metric: str) -> str:
+    """Return the sum over the shards of a gauge that every member of a shard reports."""
+    return f"sum({of_shard(metric)})"
+
+
+def of_shard(metric: str) -> str:
+    """Return each shard's value of a gauge that all its members report."""
+    return f"max by (shard) ({now(metric)})"
+
+
 def quantile(metric: str, q: float, by: str = "instance") -> str:
     """Return a quantile of a histogram."""
     return f"histogram_quantile({q}, {rate(metric + '_bucket', f'{by}, le')})"
@@ -54,7 +64,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
     (
         "Cluster",
         (
-            Panel("Serving leaders", "short", "Should be 1.", ((f"sum({now('raftlock_serving')})", "serving"),)),
+            Panel("Serving leaders", "short", "Should be 1 in each shard.", ((now("raftlock_serving", "shard"), "serving {{shard}}"),)),
             Panel("Role", "short", "Which node is the leader.", ((now("raftlock_role", labels='role="leader"'), "{{instance}} leads"),)),
             Panel("Connected peers", "short", "", ((now("raftlock_peer_connected", "instance"), "{{instance}}"),)),
             Panel("Term", "short", "Increases with each election.", ((now("raftlock_term"), "{{instance}}"),)),
@@ -62,7 +72,15 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
                 (f"sum by (instance) (increase(raftlock_elections_total{OF}[5m]))", "{{instance}} elected"),
                 (f"sum by (instance) (increase(raftlock_step_downs_total{OF}[5m]))", "{{instance}} stepped down"),
             )),
-            Panel("Replication lag", "short", "Log entries that each member is behind the leader.", ((now("raftlock_replication_lag_entries", "peer"), "node {{peer}}"),)),
+            Panel("Replication lag", "short", "Log entries that each member is behind the leader.", ((now("raftlock_replication_lag_entries", "instance, peer"), "node {{peer}} behind {{instance}}"),)),
+        ),
+    ),
+    (
+        "Shards",
+        (
+            Panel("Joined", "short", "1 once a shard belongs to its set. Empty without shards.", ((of_shard("raftlock_shard_joined"), "shard {{shard}}"),)),
+            Panel("Requests by shard", "ops", "Uneven if a few names or placement keys are busy.", ((rate("raftlock_operations_total", "shard"), "requests {{shard}}"),)),
+            Panel("Locks by shard", "short", "Uneven if many names share a placement key.", ((of_shard("raftlock_locks"), "locks {{shard}}"),)),
         ),
     ),
     (
@@ -82,13 +100,13 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
     (
         "Locks",
         (
-            Panel("Locks", "short", "Held or offered.", ((f"max({now('raftlock_locks')})", "locks"), (f"max({now('raftlock_logged_leases')})", "with a logged lease"))),
+            Panel("Locks", "short", "Held or offered.", ((total("raftlock_locks"), "locks"), (total("raftlock_logged_leases"), "with a logged lease"))),
             Panel("Acquires", "ops", "Of every kind of lock, by status.", ((rate("raftlock_operations_total", "status", labels='operation=~"acquire|acquire_claims"'), "{{status}}"),)),
-            Panel("Claims", "short", "Grants that are not one plain exclusive lock, and all names that are held.", ((f"max({now('raftlock_claim_grants')})", "grants with claims"), (f"max({now('raftlock_held_names')})", "held names"))),
+            Panel("Claims", "short", "Grants that are not one plain exclusive lock, and all names that are held.", ((total("raftlock_claim_grants"), "grants with claims"), (total("raftlock_held_names"), "held names"))),
             Panel("Deadlocks", "short", "Waits ended per five minutes.", ((f"sum(increase(raftlock_deadlocks_total{OF}[5m]))", "deadlocks"),)),
-            Panel("Table size", "bytes", "At the limit, new sessions and acquires are refused.", ((f"max({now('raftlock_table_size_bytes')})", "size"), (f"max({now('raftlock_table_size_max_bytes')})", "limit"))),
-            Panel("Waiters", "short", "Queued acquires.", ((f"max({now('raftlock_waiters')})", "waiters"),)),
-            Panel("Sessions", "short", "", ((f"max({now('raftlock_sessions')})", "sessions"),)),
+            Panel("Table size", "bytes", "At the limit, new sessions and acquires are refused.", ((of_shard("raftlock_table_size_bytes"), "size {{shard}}"), (of_shard("raftlock_table_size_max_bytes"), "limit {{shard}}"))),
+            Panel("Waiters", "short", "Queued acquires.", ((total("raftlock_waiters"), "waiters"),)),
+            Panel("Sessions", "short", "", ((total("raftlock_sessions"), "sessions"),)),
             Panel("Expiries", "ops", "Proposed by the leader.", ((rate("raftlock_expiries_total", "kind"), "{{kind}}"),)),
             Panel("Expiry lag", "s", "How far the oldest pending expiry is past its deadline.", ((now("raftlock_deadline_overdue_seconds"), "{{instance}}"),)),
             Panel("Events pushed", "ops", "", ((rate("raftlock_events_total", "event"), "{{event}}"),)),
@@ -109,7 +127,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
     (
         "etcd clients",
         (
-            Panel("Keys and leases", "short", "", ((f"max({now('raftlock_keys')})", "keys"), (f"max({now('raftlock_key_leases')})", "leases"))),
+            Panel("Keys and leases", "short", "", ((total("raftlock_keys"), "keys"), (total("raftlock_key_leases"), "leases"))),
             Panel("Key space size", "bytes", "At the quota, writes that add data are refused.", ((f"max({now('raftlock_key_space_size_bytes')})", "size"), (f"max({now('raftlock_key_space_size_max_bytes')})", "quota"))),
             Panel("Key requests", "ops", "What the gateways ask of the cluster, by status.", ((rate("raftlock_operations_total", "operation, status", labels=f'operation=~"{KEY_OPERATIONS}"'), "{{operation}} {{status}}"),)),
             Panel("Watches of keys", "short", "Each queued etcd lock has one.", ((now("raftlock_key_watches"), "{{instance}}"),)),
@@ -151,9 +169,9 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
     (
         "Audit shipping",
         (
-            Panel("Shipping lag", "s", "Age of the oldest unshipped finished segment.", ((f"max({now('raftlock_audit_ship_lag_seconds')})", "lag"),)),
-            Panel("Unshipped", "bytes", "Finished segments that await upload.", ((f"max({now('raftlock_audit_ship_lag_bytes')})", "unshipped"),)),
-            Panel("Segments by tier", "short", "The leader's segments: local only, or also shipped.", ((f"max by (tier) ({now('raftlock_audit_ship_segments')})", "{{tier}}"),)),
+            Panel("Shipping lag", "s", "Age of the oldest unshipped finished segment.", ((of_shard("raftlock_audit_ship_lag_seconds"), "lag {{shard}}"),)),
+            Panel("Unshipped", "bytes", "Finished segments that await upload.", ((total("raftlock_audit_ship_lag_bytes"), "unshipped"),)),
+            Panel("Segments by tier", "short", "The leader's segments: local only, or also shipped.", ((f"sum by (tier) (max by (shard, tier) ({now('raftlock_audit_ship_segments')}))", "{{tier}}"),)),
             Panel("Segments shipped", "ops", "", ((rate("raftlock_audit_ship_shipped_total", "instance"), "{{instance}}"),)),
             Panel("Failed passes", "short", "Per five minutes.", ((f"sum by (instance, kind) (increase(raftlock_audit_ship_failures_total{OF}[5m]))", "{{instance}} {{kind}}"),)),
             Panel("Shipper restarts", "short", "Per five minutes.", ((f"sum by (instance) (increase(raftlock_audit_ship_restarts_total{OF}[5m]))", "{{instance}}"),)),
@@ -177,7 +195,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
             Panel("Refused client connections", "ops", "By reason.", ((rate("raftlock_client_connections_refused_total", "reason"), "{{reason}}"),)),
             Panel("Refused peer connections", "ops", "Incoming by reason, outgoing by peer.", (
                 (rate("raftlock_peer_connections_refused_total", "reason"), "{{reason}}"),
-                (rate("raftlock_refused_by_peer_total", "peer"), "refused by node {{peer}}"),
+                (rate("raftlock_refused_by_peer_total", "instance, peer"), "{{instance}} refused by node {{peer}}"),
             )),
             Panel("HTTP responses", "reqps", "By status code. 499 means that the client disconnected.", ((rate("raftlock_http_requests_total", "code"), "{{code}}"),)),
             latency("HTTP latency", "raftlock_http_request_duration_seconds", "Includes time spent waiting for a lock.", "route"),
@@ -239,7 +257,8 @@ def _values(name: str, label: str, of: str, *, many: bool) -> dict[str, Any]:
         "refresh": 2,
         "multi": many,
         "includeAll": many,
-        **({"current": {"text": "All", "value": "$__all"}} if many else {}),
+        # `.*` also matches the series of an unsharded cluster, which have no label `shard`.
+        **({"current": {"text": "All", "value": "$__all"}, "allValue": ".*"} if many else {}),
     }
 
 
@@ -257,7 +276,8 @@ def dashboard() -> dict[str, Any]:
             "list": [
                 {"name": "datasource", "type": "datasource", "query": "prometheus"},
                 _values("job", "job", "", many=False),
-                _values("instance", "instance", '{job="$job"}', many=True),
+                _values("shard", "shard", '{job="$job"}', many=True),
+                _values("instance", "instance", '{job="$job", shard=~"$shard"}', many=True),
             ]
         },
         "panels": panels(),

@@ -45,5 +45,6 @@ def _alerts() -> list[tuple[str, str, str]]:
 
 
 def _plain(template: str) -> str:
-    """Replace each `{{ $labels.peer }}` by a placeholder, *peer*."""
+    """Replace each `{{ $labels.peer }}` by a placeholder, *peer*, and leave out optional parts."""
+    template = re.sub(r"\{\{ with .*?\{\{ end \}\}", "", template)
     return re.sub(r"\{\{ \$(?:labels\.)?(\w+).*?\}\}", r"*\1*", template)

@@ -24,7 +24,7 @@ from tests.tools import unavailable
 
 ALERTS = Path(dashboard.FILE).with_name("alerts.yml")
 OTHERS = {"process_cpu_seconds_total", "process_resident_memory_bytes", "up"}
-TARGET = {"job", "instance"}
+TARGET = {"job", "instance", "shard"}
 VALUES = {
     "operation": {*OPERATIONS.values()},
     "status": {*STATUSES},
@@ -76,6 +76,13 @@ def test_an_expression_names_metrics_that_are_there(expression: str) -> None:
     """Names, labels, and the values of labels; a histogram by its buckets, and nothing else by buckets."""
     assert re.search(r"raftlock_|process_|up", expression)
     assert wrong_in(expression) == []
+
+
+def test_no_alert_adds_up_the_shards() -> None:
+    """A healthy shard must not hide a failed one."""
+    mixed = r"\b(sum|max|min|avg)\b(?! by \(shard\b)"
+
+    assert [rule["alert"] for rule in rules() if re.search(mixed, rule["expr"])] == []
 
 
 def test_what_is_wrong_is_found() -> None:
@@ -161,3 +168,4 @@ def test_promtool_accepts_the_expressions_of_the_dashboard(tmp_path: Path) -> No
 def test_alerts_fire_when_they_should_and_not_before() -> None:
     """`promtool test rules`: made series, and which alerts they raise at which time."""
     assert promtool(Path(__file__).with_name("alerts_test.yml"), "test") == ""
+    assert promtool(Path(__file__).with_name("shard_alerts_test.yml"), "test") == ""
