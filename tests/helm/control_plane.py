@@ -1,6 +1,6 @@
 """A real Kubernetes control plane on loopback, and helm and kubectl that can reach nothing else.
 
-It has etcd, the API server and the controllers, but no scheduler and no kubelet.
+It has etcd, the API server and the controllers, but no kubelet. Only tests of placement start the scheduler.
 """
 
 import json
@@ -20,7 +20,14 @@ from deploy.cluster import free_ports, wait_for
 from deploy.engine import ROOT
 
 BIN = Path(sys.executable).parent
-PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm")
+PROGRAMS = (
+    "etcd",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+    "kubectl",
+    "helm",
+)
 CHART = Path(os.environ.get("HELM_TEST_CHART") or ROOT / "deploy/helm/raftlock").resolve()
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 CONTROLLERS = (
@@ -83,11 +90,11 @@ class ControlPlane:
     def start(self):
         etcd = f"http://127.0.0.1:{self._etcd_port}"
         peer = f"http://127.0.0.1:{self._etcd_peer_port}"
-        self._start(
+        self.start_program(
             "etcd", "--unsafe-no-fsync", f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}",
             f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}",
         )  # fmt: skip
-        self._start(
+        self.start_program(
             "kube-apiserver", f"--etcd-servers={etcd}", "--bind-address=127.0.0.1", f"--secure-port={self.port}",
             "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/16",
             "--tls-cert-file=server.pem", "--tls-private-key-file=server.pem",
@@ -95,14 +102,14 @@ class ControlPlane:
             "--service-account-key-file=signer.pem", "--service-account-signing-key-file=signer.pem",
         )  # fmt: skip
         wait_for(self._is_ready, f"the API server is ready (logs: {self._folder})")
-        self._start(
+        self.start_program(
             "kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false",
             f"--controllers={CONTROLLERS}", "--root-ca-file=ca.pem",
         )  # fmt: skip
         self.run("kubectl", "apply", "--filename", Path(__file__).with_name("crds.yaml"))
         self.run("kubectl", "wait", "--for=condition=established", "--all", "crd")
 
-    def _start(self, program, *arguments):
+    def start_program(self, program, *arguments):
         with (self._folder / f"{program}.log").open("w") as log:
             self._processes.append(
                 subprocess.Popen(
@@ -113,6 +120,7 @@ class ControlPlane:
                     stderr=log,
                 )
             )
+        return self._processes[-1]
 
     def _is_ready(self):
         try:

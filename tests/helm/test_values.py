@@ -9,6 +9,9 @@ KEY = "raftlock_" + "k" * 43
 REFUSALS = [
     ({"replica": 3}, "additional properties 'replica' not allowed"),
     ({"replicas": 4}, "'/replicas': value must be one of 1, 3, 5, 7"),
+    ({"shards": 0}, "'/shards'"),
+    ({"shards": 2, "restore": {"shards": [2]}}, "the last shard is 1"),
+    ({"config": {"shard_peers": "a;b"}}, "Remove config.shard_peers"),
     ({"spread": {"zones": True}}, "'/spread/zones'"),
     ({"image": {"repository": "registry:5000/raftlock:1"}}, "'/image/repository'"),
     ({"audit": {"store": "bucket/prefix"}}, "'/audit/store'"),

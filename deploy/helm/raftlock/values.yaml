@@ -11,7 +11,10 @@ image:
   # Such as [{name: registry-login}].
   pullSecrets: []
 
-# 1, 3, 5 or 7. After the install, a change also needs `raftlock members add` or `remove`.
+# The number of shards, 1 to 64. Each is a StatefulSet with its own leader. A change needs a backup and a restore.
+shards: 1
+
+# The nodes of each shard: 1, 3, 5 or 7. After the install, a change also needs `raftlock members add` or `remove`.
 replicas: 3
 
 # The prefix of all objects' names. The default is the release's name, plus "-raftlock" unless it contains that.
@@ -51,6 +54,8 @@ access:
 persistence:
   # The claims are named NAME-POD, such as data-raftlock-1. A restore uses another name to leave the old volumes alone.
   name: data
+  # Another name for shards that were restored alone, such as {"1": restored}.
+  nameOfShard: {}
   # Every grant waits for an fsync, so choose SSDs. The default is the cluster's default class.
   storageClass: ""
   # The audit log takes up to 10 GiB (config.audit_size).
@@ -61,12 +66,12 @@ resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}
 
-# Whether pods run in different zones and on different hosts: required, preferred or none.
+# Whether the pods of a shard run in different zones and on different hosts: required, preferred or none.
 spread:
   zones: preferred
   hosts: preferred
 
-# Lets evictions take one pod at a time.
+# Lets evictions take one pod of each shard at a time.
 podDisruptionBudget:
   enabled: true
 
@@ -76,7 +81,8 @@ drainSeconds: 5
 # pod's new address before the next one stops.
 minReadySeconds: 35
 
-# Node IDs that should, or should not, be the leader.
+# Node IDs that should, or should not, be the leader of their shard. With several shards, the default is to prefer
+# node 1. Pods with the same ID avoid each other's hosts, which spreads the leaders.
 leaderPreference:
   prefer: []
   avoid: []
@@ -84,18 +90,20 @@ leaderPreference:
 # Other node settings (docs/configuration.md), such as {log_level: debug, election_min_ms: 500, election_max_ms: 1000}.
 config: {}
 
-# The Service for clients.
+# The Service for clients. With several shards, each also gets a Service NAME-sNUMBER with this type and these annotations.
 service:
   type: ClusterIP
   annotations: {}
+  # Annotations that differ on the shards' Services. {shard} in a value stands for the shard's number.
+  shardAnnotations: {}
 
-# Serve etcd's API on port 2379.
+# Serve etcd's API on port 2379, from shard 0.
 etcd:
   enabled: false
 
 # Ship the audit log to an object store.
 audit:
-  # s3://BUCKET/PREFIX, with a separate prefix for each cluster.
+  # s3://BUCKET/PREFIX, with a separate prefix for each release. Its shards share it.
   store: ""
   region: ""
   # The URL of an S3-compatible store other than AWS.
@@ -125,8 +133,10 @@ backup:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
 
-# While `from` is set, no node runs, and a Job runs `raftlock recover` to create the volume of node 1.
+# While `from` is set, no node runs, and a Job runs `raftlock recover` to create the volume of each shard's node 1.
 restore:
+  # Restore only these shards, such as [1], while the others keep running. The default is all.
+  shards: []
   # A path in `existingClaim`: a backup file, or `raftlock` for the data directory on a surviving node's volume.
   # Or s3://BUCKET/KEY, which is read with the region, endpoint and credentials under `backup`.
   from: ""

@@ -1,7 +1,12 @@
 {{/* Refuses what values.schema.json cannot: combinations of values, and changes that would break a running cluster. */}}
 {{- define "raftlock.check" -}}
 {{- include "raftlock.checkValues" . }}
-{{- include "raftlock.checkRelease" . }}
+{{- include "raftlock.checkShardCount" . }}
+{{- include "raftlock.checkNodeDomain" . }}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+{{- include "raftlock.checkRestore" (list $ $shard) }}
+{{- include "raftlock.checkReplicas" (list $ $shard) }}
+{{- end }}
 {{- end }}
 
 {{- define "raftlock.checkValues" -}}
@@ -15,7 +20,7 @@
 {{- end }}
 
 {{- $setByChart := dict
-  "node_id" "the pod's ordinal" "peers" "replicas" "data_dir" "persistence" "listen_host" "listenHost"
+  "node_id" "the pod's ordinal" "peers" "replicas" "shard" "shards" "shard_peers" "shards" "data_dir" "persistence" "listen_host" "listenHost"
   "client_address" "the pod's name" "peer_address" "the pod's name" "http_address" "listenHost" "etcd_address" "etcd.enabled"
   "tls_cert" "tls" "tls_key" "tls" "tls_ca" "tls" "access" "access" "drain_ms" "drainSeconds" "leader_preference" "leaderPreference"
   "audit_tier" "audit.store" "audit_region" "audit.region" "audit_endpoint" "audit.endpoint" }}
@@ -51,47 +56,112 @@
 {{- if and .restore.from (eq (hasPrefix "s3://" .restore.from) (not (empty .restore.existingClaim))) }}
 {{- fail "Set restore.from either to s3://BUCKET/KEY, or to a path in the volume restore.existingClaim." }}
 {{- end }}
+{{- $shards := include "raftlock.shards" $ | int }}
+{{- range $value, $numbers := dict "restore.shards" .restore.shards "persistence.nameOfShard" (keys (.persistence.nameOfShard | default dict)) }}
+{{- range $numbers }}
+{{- if ge (int .) $shards }}
+{{- fail (printf "%s names shard %v, but the last shard is %d." $value . (sub $shards 1)) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if and .monitoring.enabled .networkPolicy.enabled (not .networkPolicy.monitoring) }}
 {{- fail "The NetworkPolicy would block Prometheus. Set networkPolicy.monitoring, for example to [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]." }}
 {{- end }}
 {{- end }}
 {{- end }}
 
-{{- define "raftlock.checkRelease" -}}
-{{- $name := include "raftlock.name" . }}
-{{- $namespace := .Release.Namespace }}
-{{- $restore := lookup "batch/v1" "Job" $namespace (printf "%s-restore" $name) }}
-{{- if and .Values.restore.from (not $restore) }}
-{{- if lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- define "raftlock.checkShardCount" -}}
+{{- $shards := include "raftlock.shards" . }}
+{{- $way := "The number of shards is fixed at the install. To change it, take a backup, run `helm uninstall`, and install with the new count, restore.from and another persistence.name (docs/kubernetes.md#change-the-number-of-shards)." }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := dig "spec" "selector" "matchLabels" dict . }}
+{{- $before := get $labels "raftlock/shards" | default "1" }}
+{{- if and (include "raftlock.isOfNode" (list $ $labels)) (ne $before $shards) }}
+{{- fail (printf "shards is %s, but this release has %s. %s" $shards $before $way) }}
+{{- end }}
+{{- end }}
+
+{{- /* After `helm uninstall`, only the claims remember the count. Those from before a restore do not matter. */}}
+{{- $prefix := printf "%s-%s-" (include "raftlock.volumeName" (list . 0)) (include "raftlock.name" .) }}
+{{- $problem := "" }}
+{{- $hasData := .Values.restore.from }}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
+{{- $labels := dig "metadata" "labels" dict . }}
+{{- $before := get $labels "raftlock/shards" | default "1" }}
+{{- if not (include "raftlock.isOfNode" (list $ $labels)) }}
+{{- else if ne $before $shards }}
+{{- $problem = printf "shards is %s, but the claim %s is from a release with %s. %s If you need nothing of the old release and its leases have expired, delete its claims instead." $shards .metadata.name $before $way }}
+{{- if hasPrefix $prefix .metadata.name }}{{ fail $problem }}{{ end }}
+{{- else if hasPrefix $prefix .metadata.name }}
+{{- $hasData = true }}
+{{- end }}
+{{- end }}
+{{- if and $problem (not $hasData) }}{{ fail $problem }}{{ end }}
+{{- end }}
+
+{{/* Not empty if these are the labels of this release's nodes. Takes the root context and the labels. */}}
+{{- define "raftlock.isOfNode" -}}
+{{- $own := include "raftlock.nodeLabels" (first .) | fromYaml }}
+{{- if deepEqual $own (pick (last .) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component") }}true{{ end }}
+{{- end }}
+
+{{- define "raftlock.checkNodeDomain" -}}
+{{- if .Release.IsUpgrade }}
+{{- $domain := include "raftlock.nodeDomain" . }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $before := dig "metadata" "annotations" "raftlock/node-domain" $domain . }}
+{{- if and (ne $before $domain) (eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" .) $.Release.Name) }}
+{{- fail (printf "The members know each other under %s, not %s. Set fullnameOverride and clusterDomain as they were at the install." $before $domain) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root context and a shard. */}}
+{{- define "raftlock.checkRestore" -}}
+{{- $root := first . }}
+{{- $namespace := $root.Release.Namespace }}
+{{- $name := include "raftlock.shardName" . }}
+{{- $volume := include "raftlock.volumeName" . }}
+{{- $job := lookup "batch/v1" "Job" $namespace (printf "%s-restore" $name) }}
+{{- $isRestoring := include "raftlock.isRestoring" . }}
+{{- $isPartial := and $root.Values.restore.from $root.Values.restore.shards }}
+{{- $runs := and $root.Values.restore.from (lookup "apps/v1" "StatefulSet" $namespace $name) }}
+{{- if and $isRestoring (not $job) }}
+{{- if and $runs $isPartial }}
+{{- fail (printf "restore.from would stop shard %d. To replace it, first run `kubectl delete statefulset %s --namespace %s --cascade=foreground`, which keeps its volumes." (last .) $name $namespace) }}
+{{- else if $runs }}
 {{- fail "restore.from would stop this cluster. To replace it, run `helm uninstall`, which keeps its volumes and Secrets, and then `helm install` with restore.from." }}
 {{- end }}
+{{- $value := ternary (printf "persistence.nameOfShard.%d" (last .)) "persistence.name" (not (empty $isPartial)) }}
 {{- range $id := untilStep 1 8 1 }}
-{{- $claim := printf "%s-%s-%d" $.Values.persistence.name $name $id }}
+{{- $claim := printf "%s-%s-%d" $volume $name $id }}
 {{- if lookup "v1" "PersistentVolumeClaim" $namespace $claim }}
-{{- fail (printf "A restore needs new volumes, but the claim %s exists. Set persistence.name to another name, such as `restored`." $claim) }}
+{{- fail (printf "A restore needs new volumes, but the claim %s exists. Set %s to another name, such as `restored`." $claim $value) }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- /* Empty nodes would form a new cluster, which would not wait for the old one's leases to expire. */}}
-{{- if and $restore (not .Values.restore.from) (not (dig "status" "succeeded" 0 $restore)) }}
+{{- if and $job (not $isRestoring) (not (dig "status" "succeeded" 0 $job)) }}
 {{- fail (printf "The restore has not succeeded, so the nodes must not start. See `kubectl logs --namespace %s job/%s-restore`." $namespace $name) }}
 {{- end }}
+{{- if and $isPartial (not $isRestoring) (not $runs) (lookup "v1" "Secret" $namespace "") }}
+{{- fail (printf "restore.shards leaves out shard %d, which is not installed. Remove restore.shards to restore every shard." (last .)) }}
+{{- end }}
+{{- end }}
 
-{{- if .Release.IsUpgrade }}
-{{- /* A stopped member still counts toward the quorum. A removed one is not ready. */}}
-{{- range $id := untilStep (add1 .Values.replicas | int) 8 1 }}
-{{- $pod := lookup "v1" "Pod" $namespace (printf "%s-%d" $name $id) }}
+{{/* A stopped member still counts toward the quorum. A removed one is not ready. Takes the root context and a shard. */}}
+{{- define "raftlock.checkReplicas" -}}
+{{- $root := first . }}
+{{- $name := include "raftlock.shardName" . }}
+{{- $flag := ternary (printf " --shard %d" (last .)) "" (not (empty (include "raftlock.isSharded" $root))) }}
+{{- if $root.Release.IsUpgrade }}
+{{- range $id := untilStep (add1 $root.Values.replicas | int) 8 1 }}
+{{- $pod := lookup "v1" "Pod" $root.Release.Namespace (printf "%s-%d" $name $id) }}
 {{- range dig "status" "conditions" list $pod }}
 {{- if and (eq .type "Ready") (eq .status "True") }}
-{{- fail (printf "replicas is %v, but node %d is ready, so it is still a member. Keep the number of replicas, or run `raftlock members remove %d` and wait until its pod is not ready." $.Values.replicas $id $id) }}
+{{- fail (printf "replicas is %v, but node %d is ready, so it is still a member. Keep the number of replicas, or run `raftlock members remove %d%s` and wait until its pod is not ready." $root.Values.replicas $id $id $flag) }}
 {{- end }}
-{{- end }}
-{{- end }}
-{{- $domain := include "raftlock.nodeDomain" . }}
-{{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
-{{- $before := dig "metadata" "annotations" "raftlock/node-domain" $domain . }}
-{{- if and (ne $before $domain) (eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" .) $.Release.Name) }}
-{{- fail (printf "The members know each other under %s, not %s. Set fullnameOverride and clusterDomain as they were at the install." $before $domain) }}
 {{- end }}
 {{- end }}
 {{- end }}

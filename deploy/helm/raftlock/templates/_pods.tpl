@@ -3,10 +3,10 @@
 {{ replace "$" "$$" . | toJson }}
 {{- end }}
 
-{{/* The metadata of a pod. Takes the root context, the component and the pod's own annotations. */}}
+{{/* The metadata of a pod. Takes the root context, and the pod's own labels and annotations. */}}
 {{- define "raftlock.podMetadata" -}}
 {{- $root := first . }}
-{{- $labels := set (include "raftlock.releaseLabels" $root | fromYaml) "app.kubernetes.io/component" (index . 1) -}}
+{{- $labels := merge (include "raftlock.releaseLabels" $root | fromYaml) (index . 1) -}}
 labels:
   {{- merge $labels $root.Values.podLabels | toYaml | nindent 2 }}
 {{- with merge (last .) $root.Values.podAnnotations }}
@@ -67,8 +67,10 @@ resources:
     storage: {{ .Values.persistence.size | quote }}
 {{- end }}
 
-{{/* A node's configuration file. What differs between the pods is in their environment. */}}
+{{/* A node's configuration file. Takes the root context and the shard. What differs between its pods is in their environment. */}}
 {{- define "raftlock.config" -}}
+{{- $shard := last . }}
+{{- with first . }}
 {{- $config := dict
   "tls_cert" "/etc/raftlock/tls/tls.crt"
   "tls_key" "/etc/raftlock/tls/tls.key"
@@ -77,8 +79,12 @@ resources:
 {{- range $setting, $value := dict "audit_tier" .Values.audit.store "audit_region" .Values.audit.region "audit_endpoint" .Values.audit.endpoint }}
 {{- if $value }}{{ $_ := set $config $setting $value }}{{ end }}
 {{- end }}
+{{- if include "raftlock.isSharded" . }}
+{{- $_ := set $config "shard" $shard }}
+{{- end }}
 {{- /* Helm reads every number as a float. toJson, unlike toToml, writes a whole one as an integer. */}}
 {{- range $setting, $value := merge $config .Values.config }}
 {{- printf "%s = %s\n" $setting (toJson $value) }}
+{{- end }}
 {{- end }}
 {{- end }}

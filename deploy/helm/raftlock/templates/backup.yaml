@@ -15,7 +15,7 @@ spec:
       activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
       template:
         metadata:
-          {{- include "raftlock.podMetadata" (list . "backup" dict) | nindent 10 }}
+          {{- include "raftlock.podMetadata" (list . (dict "app.kubernetes.io/component" "backup") dict) | nindent 10 }}
         spec:
           {{- include "raftlock.pod" . | nindent 10 }}
           serviceAccountName: {{ $name }}-backup

@@ -1,15 +1,27 @@
 {{- /* These lists are not in the pod template, so that scaling restarts no pod. */}}
+{{- $shardPeers := list }}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+{{- $addresses := include "raftlock.addresses" (list $ $shard 7411) }}
+{{- $shardPeers = append $shardPeers $addresses }}
 {{- $peers := list }}
-{{- $endpoints := list }}
-{{- range $id := untilStep 1 (add1 .Values.replicas | int) 1 }}
-{{- $host := printf "%s-%d.%s" (include "raftlock.name" $) $id (include "raftlock.nodeDomain" $) }}
-{{- $peers = append $peers (printf "%d=%s:7411" $id $host) }}
-{{- $endpoints = append $endpoints (printf "%s:7401" $host) }}
+{{- range $index, $address := splitList "," $addresses }}
+{{- $peers = append $peers (printf "%d=%s" (add1 $index) $address) }}
 {{- end }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "raftlock.metadata" (list . "-members") | nindent 2 }}
+  {{- include "raftlock.metadata" (list $ (printf "%s-members" (include "raftlock.shardSuffix" $shard))) | nindent 2 }}
 data:
   RAFTLOCK_PEERS: {{ join "," $peers | quote }}
-  RAFTLOCK_ENDPOINTS: {{ join "," $endpoints | quote }}
+  RAFTLOCK_ENDPOINTS: {{ include "raftlock.addresses" (list $ $shard 7401) | quote }}
+{{- end }}
+{{- if include "raftlock.isSharded" . }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "raftlock.metadata" (list . "-shards") | nindent 2 }}
+data:
+  RAFTLOCK_SHARD_PEERS: {{ join ";" $shardPeers | quote }}
+{{- end }}

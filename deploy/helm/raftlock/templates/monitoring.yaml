@@ -25,6 +25,9 @@ spec:
         - {action: replace, targetLabel: job, replacement: "{{ .Release.Namespace }}/{{ $name }}"}
         # A pod's address changes when it restarts, and its name does not.
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+        {{- if include "raftlock.isSharded" . }}
+        - {action: replace, targetLabel: shard, sourceLabels: [__meta_kubernetes_pod_label_raftlock_shard]}
+        {{- end }}
 {{- with .Values.monitoring.alerts }}
 {{- if .enabled }}
 {{- $job := printf "%s/%s" $.Release.Namespace $name }}
@@ -34,7 +37,7 @@ spec:
 {{- end }}
 {{- $podMissing := dict
   "alert" "RaftlockPodMissing"
-  "expr" (printf "(count(up{job=%q}) or vector(0)) < %d" $job (int $.Values.replicas))
+  "expr" (printf "(count(up{job=%q}) or vector(0)) < %d" $job (mul $.Values.replicas (include "raftlock.shards" $)))
   "for" "5m"
   "labels" (dict "severity" "critical")
   "annotations" (dict

@@ -1,13 +1,16 @@
 {{- if .Values.podDisruptionBudget.enabled }}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  {{- include "raftlock.metadata" (list . "") | nindent 2 }}
+  {{- include "raftlock.metadata" (list $ (include "raftlock.shardSuffix" $shard)) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      {{- include "raftlock.nodeLabels" . | nindent 6 }}
+      {{- include "raftlock.shardLabels" (list $ $shard) | nindent 6 }}
+{{- end }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---

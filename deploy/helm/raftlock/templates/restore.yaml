@@ -1,9 +1,13 @@
 {{- /* A Job, not an init container: one that stayed in the pod would restore a second cluster when node 1 lost its volume. */}}
-{{- if .Values.restore.from }}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+{{- $here := list $ $shard }}
+{{- with and (include "raftlock.isRestoring" $here) $ }}
 {{- $name := include "raftlock.name" . }}
 {{- $restore := .Values.restore }}
-{{- $claim := printf "%s-%s-1" .Values.persistence.name $name }}
-{{- $host := printf "%s-1.%s" $name (include "raftlock.nodeDomain" .) }}
+{{- $pod := printf "%s-1" (include "raftlock.shardName" $here) }}
+{{- $claim := printf "%s-%s" (include "raftlock.volumeName" $here) $pod }}
+{{- $host := printf "%s.%s" $pod (include "raftlock.nodeDomain" .) }}
+---
 # The StatefulSet finds this claim by its name.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -11,7 +15,7 @@ metadata:
   name: {{ $claim }}
   namespace: {{ quote .Release.Namespace }}
   labels:
-    {{- include "raftlock.nodeLabels" . | nindent 4 }}
+    {{- include "raftlock.shardLabels" $here | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -20,12 +24,12 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "raftlock.metadata" (list . "-restore") | nindent 2 }}
+  {{- include "raftlock.metadata" (list . (printf "%s-restore" (include "raftlock.shardSuffix" $shard))) | nindent 2 }}
 spec:
   backoffLimit: 0
   template:
     metadata:
-      {{- include "raftlock.podMetadata" (list . "restore" dict) | nindent 6 }}
+      {{- include "raftlock.podMetadata" (list . (dict "app.kubernetes.io/component" "restore") dict) | nindent 6 }}
     spec:
       {{- include "raftlock.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}-backup
@@ -43,6 +47,10 @@ spec:
             - recover
             - {{ include "raftlock.literal" (printf "--from=%s%s" (ternary "" "/from/" (empty $restore.existingClaim)) $restore.from) }}
             - --data-dir=/var/lib/raftlock/raftlock
+            {{- if include "raftlock.isSharded" . }}
+            - --shard={{ $shard }}
+            - --shards={{ include "raftlock.shards" . }}
+            {{- end }}
             - --node-id=1
             - --client={{ $host }}:7401
             - --peer={{ $host }}:7411
@@ -68,4 +76,5 @@ spec:
         {{- with $restore.existingClaim }}
         - {name: from, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}
+{{- end }}
 {{- end }}

@@ -14,8 +14,33 @@ spec:
     - {name: client, port: 7401, targetPort: client}
     - {name: https, port: 7421, targetPort: https}
     {{- if .Values.etcd.enabled }}
+    {{- /* By name, so that it leads only to the pods that have such a port: those of shard 0. */}}
     - {name: etcd, port: 2379, targetPort: etcd}
     {{- end }}
+{{- if include "raftlock.isSharded" . }}
+{{- /* For clients that cannot reach the pods by name. */}}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+{{- $annotations := deepCopy $.Values.service.annotations }}
+{{- range $key, $value := $.Values.service.shardAnnotations }}
+{{- $_ := set $annotations $key (replace "{shard}" (toString $shard) $value) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "raftlock.metadata" (list $ (printf "-s%d" $shard)) | nindent 2 }}
+  {{- with $annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $.Values.service.type }}
+  selector:
+    {{- include "raftlock.shardLabels" (list $ $shard) | nindent 4 }}
+  ports:
+    - {name: client, port: 7401, targetPort: client}
+{{- end }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service

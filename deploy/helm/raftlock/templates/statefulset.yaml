@@ -1,25 +1,32 @@
 {{- include "raftlock.check" . }}
 {{- $name := include "raftlock.name" . }}
 {{- $host := printf "$(POD_NAME).%s" (include "raftlock.nodeDomain" .) }}
+{{- $preferences := include "raftlock.leaderPreference" . | fromYaml }}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+{{- with $ }}
+{{- $here := list . $shard }}
+{{- $volume := include "raftlock.volumeName" $here }}
+{{- $servesEtcd := and .Values.etcd.enabled (eq $shard 0) }}
 {{- /* The configuration is part of the pod, so a wrong setting stops a rolling update at the first pod and reaches no other. */}}
-{{- $config := include "raftlock.config" . }}
+{{- $config := include "raftlock.config" $here }}
 {{- $annotations := dict "raftlock/config" $config }}
 {{- $annotationOfNode := dict }}
-{{- range $preference, $ids := .Values.leaderPreference }}
+{{- range $preference, $ids := $preferences }}
 {{- range $ids }}
 {{- $annotation := printf "raftlock/config-%s" $preference }}
 {{- $_ := set $annotations $annotation (printf "%sleader_preference = %q\n" $config $preference) }}
 {{- $_ := set $annotationOfNode (toString .) $annotation }}
 {{- end }}
 {{- end }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "raftlock.metadata" (list . "") | nindent 2 }}
+  {{- include "raftlock.metadata" (list . (include "raftlock.shardSuffix" $shard)) | nindent 2 }}
   annotations:
     raftlock/node-domain: {{ include "raftlock.nodeDomain" . | quote }}
 spec:
-  replicas: {{ if .Values.restore.from }}0{{ else }}{{ .Values.replicas }}{{ end }}
+  replicas: {{ if include "raftlock.isRestoring" $here }}0{{ else }}{{ .Values.replicas }}{{ end }}
   ordinals: {start: 1}
   serviceName: {{ $name }}-nodes
   # No pod is ready until a quorum runs, so none may wait for another.
@@ -27,18 +34,18 @@ spec:
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels:
-      {{- include "raftlock.nodeLabels" . | nindent 6 }}
+      {{- include "raftlock.shardLabels" $here | nindent 6 }}
   template:
     metadata:
-      {{- include "raftlock.podMetadata" (list . "node" $annotations) | nindent 6 }}
+      {{- include "raftlock.podMetadata" (list . (include "raftlock.shardLabels" $here | fromYaml) $annotations) | nindent 6 }}
     spec:
       {{- include "raftlock.pod" . | nindent 6 }}
       serviceAccountName: {{ quote $name }}
       # After draining, a node transfers leadership, answers its open requests and closes its files.
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
-      {{- with .Values.affinity }}
+      {{- with include "raftlock.affinity" $here }}
       affinity:
-        {{- toYaml . | nindent 8 }}
+        {{- nindent 8 . }}
       {{- end }}
       topologySpreadConstraints:
         {{- range $key, $mode := dict "topology.kubernetes.io/zone" .Values.spread.zones "kubernetes.io/hostname" .Values.spread.hosts }}
@@ -55,7 +62,7 @@ spec:
           {{- end }}
           labelSelector:
             matchLabels:
-              {{- include "raftlock.nodeLabels" $ | nindent 14 }}
+              {{- include "raftlock.shardLabels" $here | nindent 14 }}
         {{- end }}
         {{- end }}
       containers:
@@ -63,7 +70,10 @@ spec:
           {{- include "raftlock.container" . | nindent 10 }}
           args: [server]
           envFrom:
-            - configMapRef: {name: {{ $name }}-members}
+            - configMapRef: {name: {{ include "raftlock.shardName" $here }}-members}
+            {{- if include "raftlock.isSharded" . }}
+            - configMapRef: {name: {{ $name }}-shards}
+            {{- end }}
             {{- with .Values.audit.credentialsSecret }}
             - secretRef: {name: {{ quote . }}}
             {{- end }}
@@ -77,7 +87,7 @@ spec:
             - {name: RAFTLOCK_DATA_DIR, value: /var/lib/raftlock/raftlock}
             - {name: RAFTLOCK_CLIENT_ADDRESS, value: "{{ $host }}:7401"}
             - {name: RAFTLOCK_PEER_ADDRESS, value: "{{ $host }}:7411"}
-            {{- if .Values.etcd.enabled }}
+            {{- if $servesEtcd }}
             - {name: RAFTLOCK_ETCD_ADDRESS, value: "{{ $host }}:2379"}
             {{- end }}
             - {name: RAFTLOCK_LISTEN_HOST, value: {{ quote .Values.listenHost }}}
@@ -91,7 +101,7 @@ spec:
             - {name: client, containerPort: 7401}
             - {name: peer, containerPort: 7411}
             - {name: https, containerPort: 7421}
-            {{- if .Values.etcd.enabled }}
+            {{- if $servesEtcd }}
             - {name: etcd, containerPort: 2379}
             {{- end }}
           # /healthz needs no quorum, because a restart would not restore one. Loading a large snapshot takes minutes.
@@ -115,7 +125,7 @@ spec:
             {{- toYaml .Values.resources | nindent 12 }}
           # No subPath: the kubelet would not update the files, and the node could not reload them.
           volumeMounts:
-            - {name: {{ quote .Values.persistence.name }}, mountPath: /var/lib/raftlock}
+            - {name: {{ quote $volume }}, mountPath: /var/lib/raftlock}
             - {name: config, mountPath: /etc/raftlock/config, readOnly: true}
             - {name: tls, mountPath: /etc/raftlock/tls, readOnly: true}
             - {name: access, mountPath: /etc/raftlock/access, readOnly: true}
@@ -164,6 +174,8 @@ spec:
     - apiVersion: v1
       kind: PersistentVolumeClaim
       metadata:
-        name: {{ quote .Values.persistence.name }}
+        name: {{ quote $volume }}
       spec:
         {{- include "raftlock.claimSpec" . | nindent 8 }}
+{{- end }}
+{{- end }}

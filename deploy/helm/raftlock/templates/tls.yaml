@@ -17,6 +17,11 @@
 {{- /* The wildcard covers the pods that scaling adds, and loopback is for `kubectl port-forward`. */}}
 {{- $service := include "raftlock.serviceHost" . }}
 {{- $names := list (printf "*.%s" (include "raftlock.nodeDomain" .)) $name (printf "%s.%s" $name $namespace) $service (printf "%s.%s" $service .Values.clusterDomain) "localhost" }}
+{{- if include "raftlock.isSharded" . }}
+{{- range $shard := until (include "raftlock.shards" . | int) }}
+{{- $names = append $names (printf "%s-s%d.%s.svc" $name $shard $namespace) }}
+{{- end }}
+{{- end }}
 {{- $addresses := list "127.0.0.1" }}
 {{- range .Values.tls.extraNames }}
 {{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
