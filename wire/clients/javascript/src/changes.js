@@ -2,8 +2,8 @@
 
 import { BadRequest } from "./errors.js";
 import { dateOf, limitOf, stateOf } from "./infos.js";
-import { Limits } from "./protocol.js";
-import { shown } from "./requests.js";
+import { Limits } from "./wire/protocol.js";
+import { shown } from "./wire/requests.js";
 
 /**
  * @typedef {object} GrantChange What happened to a grant on one name, and the grant as it is afterwards.

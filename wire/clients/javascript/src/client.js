@@ -1,14 +1,14 @@
 /** The client's public methods. Each checks its arguments and hands the work on. */
 
-import { Block, enclosing, mayBeNested } from "./blocks.js";
+import { Block, enclosing, mayBeNested } from "./holding/blocks.js";
 import { Clock } from "./clock.js";
-import { Cluster } from "./cluster.js";
-import { accessKeyOf } from "./credential.js";
-import { Dialer } from "./dialer.js";
+import { Cluster } from "./net/cluster.js";
+import { accessKeyOf } from "./net/credential.js";
+import { Dialer } from "./net/dialer.js";
 import { Election } from "./election.js";
 import { withEnvironment } from "./environment.js";
 import { BadRequest, NotAcquired } from "./errors.js";
-import { Holder } from "./holder.js";
+import { Holder } from "./holding/holder.js";
 import { Lock } from "./lock.js";
 import {
   ACQUIRE_OPTIONS,
@@ -26,10 +26,10 @@ import {
   tokenOf,
   WATCH_OPTIONS,
 } from "./options.js";
-import { Op, Status } from "./protocol.js";
+import { Op, Status } from "./wire/protocol.js";
 import { ask, describe, list } from "./queries.js";
-import { checkRequest, resource } from "./requests.js";
-import { wantedOf } from "./wanted.js";
+import { checkRequest, resource } from "./wire/requests.js";
+import { wantedOf } from "./holding/wanted.js";
 import { Watches } from "./watches.js";
 
 /**

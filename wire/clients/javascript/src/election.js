@@ -3,9 +3,9 @@
 import { BadRequest, ClientClosed, OutcomeUnknown, Unavailable } from "./errors.js";
 import { Lock } from "./lock.js";
 import { CAMPAIGN_OPTIONS, checkOptions, OBSERVE_OPTIONS } from "./options.js";
-import { Op, State, Status } from "./protocol.js";
+import { Op, State, Status } from "./wire/protocol.js";
 import { ask, readName } from "./queries.js";
-import { checkMetadata, shown } from "./requests.js";
+import { checkMetadata, shown } from "./wire/requests.js";
 
 /**
  * @typedef {object} Leader

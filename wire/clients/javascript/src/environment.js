@@ -2,7 +2,7 @@
 
 import fs from "node:fs";
 import os from "node:os";
-import { checkedKey, keyFile } from "./credential.js";
+import { checkedKey, keyFile } from "./net/credential.js";
 import { BadRequest } from "./errors.js";
 
 /** @type {Record<string, number>} */

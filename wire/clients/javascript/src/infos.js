@@ -1,6 +1,6 @@
 /** What callers are shown of grants, waiters and force-releases. */
 
-import { nameOf, State } from "./protocol.js";
+import { nameOf, State } from "./wire/protocol.js";
 
 /**
  * @typedef {object} LockInfo A holder or a waiter of one name.

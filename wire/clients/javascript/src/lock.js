@@ -1,5 +1,5 @@
 import { OutcomeUnknown } from "./errors.js";
-import { Status } from "./protocol.js";
+import { Status } from "./wire/protocol.js";
 
 /**
  * A held lock, as returned by `Client.acquire`. `await using` releases it at the end of the block.
@@ -12,7 +12,7 @@ export class Lock {
 
   /**
    * @internal
-   * @param {import("./lease.js").Lease} lease
+   * @param {import("./holding/lease.js").Lease} lease
    * @param {import("./client.js").Client} client
    */
   constructor(lease, client) {

@@ -13,13 +13,13 @@ import {
   State,
   Status,
   UPGRADE_NEEDED,
-} from "./protocol.js";
+} from "./wire/protocol.js";
 import { quotaError } from "./quotas.js";
-import { bool, checkRequest, int } from "./requests.js";
+import { bool, checkRequest, int } from "./wire/requests.js";
 
 /**
  * @typedef {import("./client.js").Client} Client
- * @typedef {import("./frames.js").Answer} Answer
+ * @typedef {import("./wire/frames.js").Answer} Answer
  */
 
 /** What a caller calls the fields of a request. */

@@ -1,7 +1,7 @@
 // The errors for refusals that name a quota.
 
 import { QuotaExceeded } from "./errors.js";
-import { Status } from "./protocol.js";
+import { Status } from "./wire/protocol.js";
 
 const OF_PRINCIPAL = "principal_";
 /** This quota is a reason of OVERLOADED, so a request is retried until its timeout. */
@@ -10,7 +10,7 @@ const RATE = "principal_requests_per_second";
 /**
  * The error for an answer that names a quota, or undefined.
  *
- * @param {import("./frames.js").Answer | undefined} answer @param {string} [what] was refused
+ * @param {import("./wire/frames.js").Answer | undefined} answer @param {string} [what] was refused
  */
 export function quotaError(answer, what) {
   const isRate = answer?.status === Status.OVERLOADED && answer.reason === RATE;

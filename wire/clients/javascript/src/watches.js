@@ -7,18 +7,18 @@ import { ChangeReader, parseCursor } from "./changes.js";
 import { Backoff } from "./clock.js";
 import { BadRequest, ClientClosed, Forbidden, Unavailable } from "./errors.js";
 import { shareSignal } from "./options.js";
-import { Event, isTooNew, Op, Status } from "./protocol.js";
+import { Event, isTooNew, Op, Status } from "./wire/protocol.js";
 import { refusalOf } from "./queries.js";
 import { quotaError } from "./quotas.js";
-import { checkRequest, resource } from "./requests.js";
+import { checkRequest, resource } from "./wire/requests.js";
 
 /** A node sends each watch an event every 5 s. After this long without any, it is presumed dead. */
 const SILENCE_MS = 12_000;
 
 /**
- * @typedef {import("./cluster.js").Cluster} Cluster
- * @typedef {import("./connection.js").Connection} Connection
- * @typedef {import("./frames.js").ServerEvent} ServerEvent
+ * @typedef {import("./net/cluster.js").Cluster} Cluster
+ * @typedef {import("./net/connection.js").Connection} Connection
+ * @typedef {import("./wire/frames.js").ServerEvent} ServerEvent
  */
 
 /** One WATCH on one connection, and its events that have not been read. */

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { Deadlock, LockLost, NotAcquired } from "../src/index.js";
-import { Event, Op, Status } from "../src/protocol.js";
+import { Event, Op, Status } from "../src/wire/protocol.js";
 import { grantAll, ruled, settle, settled, thrown } from "./fake.js";
 
 const WAIT = { wait: 60_000 };

@@ -8,7 +8,7 @@ import os from "node:os";
 import { test } from "node:test";
 import { BadRequest, Client, ClientClosed, LockLost, Unavailable } from "../src/index.js";
 import { endpointList } from "../src/options.js";
-import { Op, Status } from "../src/protocol.js";
+import { Op, Status } from "../src/wire/protocol.js";
 import { FakeNode, ruled, settle, settled, thrown } from "./fake.js";
 
 for (const ttl of [0, 30_000]) {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { BadRequest, NotAcquired, Unavailable } from "../src/index.js";
-import { Event, ListBy, Op, State, Status } from "../src/protocol.js";
+import { Event, ListBy, Op, State, Status } from "../src/wire/protocol.js";
 import { grantAll, ruled, settle, settled, thrown } from "./fake.js";
 
 const { OK, QUEUED, HELD, NOT_HELD, ENDING, OVERLOADED, BAD_REQUEST, SESSION_EXPIRED } = Status;

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client } from "../src/index.js";
-import { Op, Status } from "../src/protocol.js";
+import { Op, Status } from "../src/wire/protocol.js";
 import { FakeClock, FakeNode, settled } from "./fake.js";
 
 /** A client whose function gives these tokens in turn, and a node that accepts all but "bad". */

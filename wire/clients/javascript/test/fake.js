@@ -8,10 +8,10 @@ import { duplexPair } from "node:stream";
 import { test } from "node:test";
 import { encode } from "@msgpack/msgpack";
 import { Clock } from "../src/clock.js";
-import { decode } from "../src/decode.js";
-import { FrameReader } from "../src/frames.js";
+import { decode } from "../src/wire/decode.js";
+import { FrameReader } from "../src/wire/frames.js";
 import { Client } from "../src/index.js";
-import { Op, Status } from "../src/protocol.js";
+import { Op, Status } from "../src/wire/protocol.js";
 
 /** The answer to a DESCRIBE of a name that nobody holds. */
 export const FREE = [Status.OK, true, 0, 0, 0, 0, 0, [], "", []];

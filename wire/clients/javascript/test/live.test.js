@@ -8,8 +8,8 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, test } from "node:test";
 import { Client, Clock, LockLost, NotAcquired, OutcomeUnknown, Unavailable } from "../src/index.js";
-import { Connection } from "../src/connection.js";
-import { Op, Status } from "../src/protocol.js";
+import { Connection } from "../src/net/connection.js";
+import { Op, Status } from "../src/wire/protocol.js";
 // Imported, so that its tests have finished before those below stop and kill the nodes.
 import "./live-primitives.js";
 

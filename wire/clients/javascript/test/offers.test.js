@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { LockLost } from "../src/index.js";
-import { Event, Op, State, Status } from "../src/protocol.js";
+import { Event, Op, State, Status } from "../src/wire/protocol.js";
 import { ruled, settle, settled, thrown } from "./fake.js";
 
 const { OK, OFFERED, QUEUED, NOT_HELD, ENDING, UNKNOWN } = Status;

@@ -17,7 +17,7 @@ import {
   OutcomeUnknown,
   Unavailable,
 } from "../src/index.js";
-import { Event, Op, State, Status } from "../src/protocol.js";
+import { Event, Op, State, Status } from "../src/wire/protocol.js";
 import { FakeClock, FakeNode, FREE, ruled, settle, settled } from "./fake.js";
 
 const { OK, OFFERED, QUEUED, HELD, NOT_HELD, ENDING, SESSION_EXPIRED, NO_QUORUM, UNKNOWN } = Status;

@@ -4,11 +4,11 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { encode } from "@msgpack/msgpack";
-import { decode } from "../src/decode.js";
+import { decode } from "../src/wire/decode.js";
 import { BadRequest, ProtocolError } from "../src/errors.js";
-import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "../src/frames.js";
-import { EVENT_FIELDS, Limits } from "../src/protocol.js";
-import { checkRequest } from "../src/requests.js";
+import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "../src/wire/frames.js";
+import { EVENT_FIELDS, Limits } from "../src/wire/protocol.js";
+import { checkRequest } from "../src/wire/requests.js";
 
 const folder =
   process.env.RAFTLOCK_VECTORS ?? new URL("../../../vectors", import.meta.url).pathname;

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { Forbidden, LockLost, OutcomeUnknown } from "../src/index.js";
-import { Event, Op, State, Status } from "../src/protocol.js";
+import { Event, Op, State, Status } from "../src/wire/protocol.js";
 import { grantAll, ruled, settle, settled, thrown } from "./fake.js";
 
 const { OK, HELD, NOT_HELD, ENDING, UNKNOWN, BAD_REQUEST } = Status;

@@ -5,7 +5,7 @@
  */
 
 import { encode } from "@msgpack/msgpack";
-import { BadRequest } from "./errors.js";
+import { BadRequest } from "../errors.js";
 import { Limits, ListBy, Op } from "./protocol.js";
 
 /** @typedef {(value: unknown, field: string) => void} Check Throws BadRequest. */

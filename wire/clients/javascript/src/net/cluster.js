@@ -4,19 +4,19 @@
  */
 
 import { setMaxListeners } from "node:events";
-import { Backoff } from "./clock.js";
+import { Backoff } from "../clock.js";
 import { Connection } from "./connection.js";
 import { Credential } from "./credential.js";
 import { parseAddress } from "./dialer.js";
-import { BadRequest, RaftlockError, Unauthenticated } from "./errors.js";
-import { Op, Status } from "./protocol.js";
+import { BadRequest, RaftlockError, Unauthenticated } from "../errors.js";
+import { Op, Status } from "../wire/protocol.js";
 
 const ANSWER_MS = 2_000;
 const MOVE_MS_MIN = 1_000;
 const MOVE_MS_MAX = 30_000;
 
 /**
- * @typedef {import("./frames.js").Answer} Answer
+ * @typedef {import("../wire/frames.js").Answer} Answer
  * @typedef {{id: number, nonce: Uint8Array, met?: (count: number) => void}} Attachable
  *
  * @typedef {object} Asked How an `ask` ended.
@@ -59,13 +59,13 @@ export class Cluster {
   /**
    * @param {object} options
    * @param {string[]} options.endpoints
-   * @param {import("./clock.js").Clock} options.clock
+   * @param {import("../clock.js").Clock} options.clock
    * @param {() => number} options.random
    * @param {string} options.name
    * @param {{clusterId: string | null}} options.pinned the only cluster to talk to, once it is known
    * @param {string | import("./credential.js").KeyFunction | null} options.accessKey
    * @param {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} options.dialer
-   * @param {(event: import("./frames.js").ServerEvent) => void} options.onEvent
+   * @param {(event: import("../wire/frames.js").ServerEvent) => void} options.onEvent
    * @param {() => void} options.onChange the connection is a new one, or was lost
    * @param {boolean} [options.follows] whether to move to the leader
    */

@@ -7,8 +7,8 @@
 
 import fs from "node:fs";
 import path from "node:path";
-import { BadRequest } from "./errors.js";
-import { Limits } from "./protocol.js";
+import { BadRequest } from "../errors.js";
+import { Limits } from "../wire/protocol.js";
 
 /** The least time between calls while the function gives nothing that a node accepts. */
 const ASK_PAUSE_MS = 500;
@@ -62,7 +62,7 @@ export function keyFile(file, field) {
   };
 }
 
-/** The one of a client's two options that is given. @param {import("./client.js").ClientOptions} options */
+/** The one of a client's two options that is given. @param {import("../client.js").ClientOptions} options */
 export function accessKeyOf({ accessKey, accessKeyFile }) {
   if (accessKeyFile === undefined)
     return typeof accessKey === "string" ? accessKey.trim() : (accessKey ?? null);
@@ -85,7 +85,7 @@ export class Credential {
   trouble = "";
 
   /**
-   * @param {string | KeyFunction | null} source @param {import("./clock.js").Clock} clock
+   * @param {string | KeyFunction | null} source @param {import("../clock.js").Clock} clock
    * @param {AbortSignal} closing
    */
   constructor(source, clock, closing) {

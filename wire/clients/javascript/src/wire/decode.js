@@ -7,7 +7,7 @@
  * that package writes.
  */
 
-import { ProtocolError } from "./errors.js";
+import { ProtocolError } from "../errors.js";
 import { Limits } from "./protocol.js";
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });

@@ -3,7 +3,7 @@
 import dns from "node:dns";
 import net from "node:net";
 import tls from "node:tls";
-import { BadRequest } from "./errors.js";
+import { BadRequest } from "../errors.js";
 
 /** @param {string} address `host:port`, or `[v6]:port` */
 export function parseAddress(address) {

@@ -2,7 +2,7 @@
 
 import { Encoder } from "@msgpack/msgpack";
 import { decode } from "./decode.js";
-import { ProtocolError } from "./errors.js";
+import { ProtocolError } from "../errors.js";
 import {
   answerFields,
   CHANGE_FIELDS,

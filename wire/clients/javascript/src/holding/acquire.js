@@ -5,14 +5,14 @@
 
 import { setMaxListeners } from "node:events";
 import { isExclusive, labelOf, wireClaims } from "./claims.js";
-import { Backoff, margin } from "./clock.js";
+import { Backoff, margin } from "../clock.js";
 import {
   BadRequest,
   Deadlock,
   NotAcquired,
   OutcomeUnknown,
   Unavailable,
-} from "./errors.js";
+} from "../errors.js";
 import {
   Event,
   forbidden,
@@ -24,11 +24,11 @@ import {
   State,
   Status,
   UPGRADE_NEEDED,
-} from "./protocol.js";
-import { quotaError } from "./quotas.js";
+} from "../wire/protocol.js";
+import { quotaError } from "../quotas.js";
 
 /**
- * @typedef {import("./frames.js").Answer} Answer
+ * @typedef {import("../wire/frames.js").Answer} Answer
  *
  * @typedef {object} Wish What an acquire sends, besides its key.
  * @property {import("./claims.js").CheckedClaim[]} claims
@@ -44,7 +44,7 @@ import { quotaError } from "./quotas.js";
  * @property {number} rev
  * @property {number} deadline its own; Infinity if only its session ends it
  * @property {boolean} [renewNow]
- * @property {import("./cluster.js").Written} [takeUp] it is an offer, and this RENEW takes it up
+ * @property {import("../net/cluster.js").Written} [takeUp] it is an offer, and this RENEW takes it up
  *
  * @typedef {{grant: Grant} | {refused: Error} | {cancel: Error} | {expired: true}} Outcome
  * `refused`: it ended, and nothing is left. `cancel`: it must be cancelled before the error is
@@ -60,7 +60,7 @@ const STOPPED = "stopped";
 
 export class Acquire {
   /**
-   * @param {import("./cluster.js").Cluster} cluster @param {import("./session.js").Session} session
+   * @param {import("../net/cluster.js").Cluster} cluster @param {import("./session.js").Session} session
    * @param {Wish} wish @param {number} limit when the client gives up by itself
    */
   constructor(cluster, session, wish, limit) {
@@ -82,7 +82,7 @@ export class Acquire {
     this.stopReason = undefined;
     this.attempts = 0;
     this.first = this.clock.now();
-    /** @type {import("./frames.js").ServerEvent | undefined} */
+    /** @type {import("../wire/frames.js").ServerEvent | undefined} */
     this.offer = undefined;
     this.again = false;
     this.wake = () => {};
@@ -107,7 +107,7 @@ export class Acquire {
     this.wake();
   }
 
-  /** @param {import("./frames.js").ServerEvent} event */
+  /** @param {import("../wire/frames.js").ServerEvent} event */
   event(event) {
     if (event.n !== this.n) return;
     this.offer = event;
@@ -184,7 +184,7 @@ export class Acquire {
     }
   }
 
-  /** @returns {Promise<import("./cluster.js").Asked>} */
+  /** @returns {Promise<import("../net/cluster.js").Asked>} */
   async #ask() {
     this.again = false;
     const { claims, owner, ttl, wait, metadata, holding } = this.wish;
@@ -206,7 +206,7 @@ export class Acquire {
     return this.#ask();
   }
 
-  /** @param {import("./errors.js").DeadlockStep[]} cycle @returns {Outcome} */
+  /** @param {import("../errors.js").DeadlockStep[]} cycle @returns {Outcome} */
   #deadlocked(cycle) {
     return { refused: new Deadlock(this.label, cycle) };
   }
@@ -350,7 +350,7 @@ export class Acquire {
   /**
    * Wait for what ends the wait in the queue.
    *
-   * @returns {Promise<typeof AGAIN | typeof STOPPED | import("./frames.js").ServerEvent>}
+   * @returns {Promise<typeof AGAIN | typeof STOPPED | import("../wire/frames.js").ServerEvent>}
    */
   async #queued() {
     const left = () => this.limit - this.clock.now();

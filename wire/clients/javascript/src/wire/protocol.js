@@ -4,7 +4,7 @@
  * events. It knows neither bytes nor connections.
  */
 
-import { Forbidden, Unauthenticated } from "./errors.js";
+import { Forbidden, Unauthenticated } from "../errors.js";
 
 export const VERSION = 1;
 

@@ -1,9 +1,9 @@
 /** Claims: what an acquire asks of each name, and whether claims fit together (rule P1). */
 
-import { BadRequest } from "./errors.js";
-import { checkOptions, KIND_OPTIONS } from "./options.js";
-import { Limits } from "./protocol.js";
-import { bool, checkClaims, int, resource } from "./requests.js";
+import { BadRequest } from "../errors.js";
+import { checkOptions, KIND_OPTIONS } from "../options.js";
+import { Limits } from "../wire/protocol.js";
+import { bool, checkClaims, int, resource } from "../wire/requests.js";
 
 /**
  * @typedef {{name: string, weight: number, limit: number}} CheckedClaim A limit of 0 is none.

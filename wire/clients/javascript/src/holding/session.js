@@ -1,10 +1,10 @@
 /** A session: kept alive, counted (rule L9), and given up when its time is over. */
 
 import { randomBytes } from "node:crypto";
-import { Backoff, margin, renewalAt } from "./clock.js";
-import { BadRequest, QuotaExceeded, Unavailable } from "./errors.js";
-import { Event, forbidden, isForbidden, Limits, ListBy, Op, State, Status } from "./protocol.js";
-import { quotaError } from "./quotas.js";
+import { Backoff, margin, renewalAt } from "../clock.js";
+import { BadRequest, QuotaExceeded, Unavailable } from "../errors.js";
+import { Event, forbidden, isForbidden, Limits, ListBy, Op, State, Status } from "../wire/protocol.js";
+import { quotaError } from "../quotas.js";
 
 /** Events that end the wait of an acquire. @type {Set<number>} */
 const ENDS_WAIT = new Set([Event.OFFERED, Event.TIMEOUT, Event.DEADLOCK]);
@@ -16,7 +16,7 @@ const ENDS_WAIT = new Set([Event.OFFERED, Event.TIMEOUT, Event.DEADLOCK]);
 
 export class Session {
   /**
-   * @param {import("./cluster.js").Cluster} cluster
+   * @param {import("../net/cluster.js").Cluster} cluster
    * @param {{id: number, nonce: Uint8Array, ttl: number, alive: number}} opened
    */
   constructor(cluster, { id, nonce, ttl, alive }) {
@@ -52,7 +52,7 @@ export class Session {
   /**
    * Open a session, however long that takes.
    *
-   * @param {import("./cluster.js").Cluster} cluster @param {number} ttl @returns {Promise<Session>}
+   * @param {import("../net/cluster.js").Cluster} cluster @param {number} ttl @returns {Promise<Session>}
    */
   static async open(cluster, ttl) {
     const nonce = new Uint8Array(randomBytes(Limits.NONCE_SIZE));
@@ -104,7 +104,7 @@ export class Session {
     this.hi = Math.max(this.hi, count ?? 0);
   }
 
-  /** @param {import("./frames.js").ServerEvent} event */
+  /** @param {import("../wire/frames.js").ServerEvent} event */
   event(event) {
     if (this.over) return;
     if (event.code === Event.SESSION_ENDED) return this.end("the session expired", false);

@@ -3,16 +3,16 @@
  * node.
  */
 
-import { afterReading } from "./clock.js";
+import { afterReading } from "../clock.js";
 import { Dialer } from "./dialer.js";
-import { ProtocolError, RaftlockError, Unauthenticated } from "./errors.js";
-import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "./frames.js";
-import { Event, Limits, Op, Status, VERSION } from "./protocol.js";
-import { checkRequest } from "./requests.js";
+import { ProtocolError, RaftlockError, Unauthenticated } from "../errors.js";
+import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "../wire/frames.js";
+import { Event, Limits, Op, Status, VERSION } from "../wire/protocol.js";
+import { checkRequest } from "../wire/requests.js";
 
 /**
- * @typedef {import("./frames.js").Answer} Answer
- * @typedef {import("./frames.js").ServerEvent} ServerEvent
+ * @typedef {import("../wire/frames.js").Answer} Answer
+ * @typedef {import("../wire/frames.js").ServerEvent} ServerEvent
  * @typedef {{op: number, resolve: (answer: Answer | undefined) => void}} Waiting
  * @typedef {object} Listener
  * @property {(event: ServerEvent) => void} onEvent
@@ -22,7 +22,7 @@ import { checkRequest } from "./requests.js";
 
 export class Connection {
   /**
-   * @param {string} address @param {import("./clock.js").Clock} clock @param {Listener} listener
+   * @param {string} address @param {import("../clock.js").Clock} clock @param {Listener} listener
    * @param {(address: string) => import("node:stream").Duplex} [connect]
    */
   constructor(address, clock, listener, connect = (to) => new Dialer().connect(to)) {

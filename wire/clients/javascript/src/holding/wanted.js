@@ -1,10 +1,10 @@
 /** The arguments of an acquire, checked and with their defaults. */
 
 import { claimsOf } from "./claims.js";
-import { BadRequest } from "./errors.js";
-import { shareSignal } from "./options.js";
-import { Limits, Op } from "./protocol.js";
-import { bool, checkRequest, int } from "./requests.js";
+import { BadRequest } from "../errors.js";
+import { shareSignal } from "../options.js";
+import { Limits, Op } from "../wire/protocol.js";
+import { bool, checkRequest, int } from "../wire/requests.js";
 
 const TTL_MS_DEFAULT = 10_000;
 
@@ -20,7 +20,7 @@ const TTL_MS_DEFAULT = 10_000;
  */
 
 /**
- * @param {unknown} names @param {import("./client.js").BlockOptions} options
+ * @param {unknown} names @param {import("../client.js").BlockOptions} options
  * @returns {Wanted}
  * @throws {BadRequest}
  */

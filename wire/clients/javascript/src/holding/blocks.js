@@ -9,12 +9,12 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { awaiters } from "./awaiters.js";
 import { covers, fit, isShared, labelOf } from "./claims.js";
-import { Deadlock, NotAcquired } from "./errors.js";
-import { Limits } from "./protocol.js";
+import { Deadlock, NotAcquired } from "../errors.js";
+import { Limits } from "../wire/protocol.js";
 
 /**
- * @typedef {import("./client.js").Client} Client
- * @typedef {import("./lock.js").Lock} Lock
+ * @typedef {import("../client.js").Client} Client
+ * @typedef {import("../lock.js").Lock} Lock
  * @typedef {import("./wanted.js").Wanted} Wanted
  */
 
@@ -40,7 +40,7 @@ export class Block {
    *
    * @template T
    * @param {(lock: Lock) => PromiseLike<T> | T} work @returns {Promise<T>}
-   * @throws {import("./errors.js").LockLost}
+   * @throws {import("../errors.js").LockLost}
    */
   async run(work) {
     const { lock, frame } = this;

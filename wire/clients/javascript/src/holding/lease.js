@@ -3,10 +3,10 @@
  * sends nothing.
  */
 
-import { afterReading, margin } from "./clock.js";
-import { LockLost } from "./errors.js";
-import { publicForcing } from "./infos.js";
-import { Status } from "./protocol.js";
+import { afterReading, margin } from "../clock.js";
+import { LockLost } from "../errors.js";
+import { publicForcing } from "../infos.js";
+import { Status } from "../wire/protocol.js";
 
 /** @typedef {"held" | "released" | "lost"} LeaseState */
 
@@ -17,7 +17,7 @@ export class Lease {
 
   /**
    * @param {object} grant
-   * @param {import("./clock.js").Clock} grant.clock
+   * @param {import("../clock.js").Clock} grant.clock
    * @param {import("./claims.js").CheckedClaim[]} grant.claims
    * @param {number} grant.token
    * @param {number} grant.rev
@@ -44,7 +44,7 @@ export class Lease {
     this.offer = offer;
     /** Resolves when the offer is taken up, or never will be. @type {PromiseWithResolvers<void> | undefined} */
     this.takeUp = offer ? Promise.withResolvers() : undefined;
-    /** @type {import("./errors.js").Forcing | undefined} */
+    /** @type {import("../errors.js").Forcing | undefined} */
     this.forcing = undefined;
     this.ownDeadline = deadline;
     /** @type {import("./session.js").Session | null} */

@@ -2,10 +2,10 @@
 
 import { Acquire } from "./acquire.js";
 import { enclosing, holdingOf, keptBy, refuseSelfDeadlock } from "./blocks.js";
-import { ClientClosed, Deadlock, NotAcquired, OutcomeUnknown, Unavailable } from "./errors.js";
+import { ClientClosed, Deadlock, NotAcquired, OutcomeUnknown, Unavailable } from "../errors.js";
 import { bringDown } from "./hold.js";
 import { Lease } from "./lease.js";
-import { Event, Limits, Op, Status } from "./protocol.js";
+import { Event, Limits, Op, Status } from "../wire/protocol.js";
 import { Renewer } from "./renewer.js";
 import { Session } from "./session.js";
 
@@ -24,7 +24,7 @@ export class Holder {
   /** Releases that are running in the background. @type {Set<Promise<unknown>>} */
   releasing = new Set();
 
-  /** @param {import("./client.js").Client} client */
+  /** @param {import("../client.js").Client} client */
   constructor(client) {
     this.client = client;
     this.cluster = client.cluster;
@@ -198,7 +198,7 @@ export class Holder {
     return released;
   }
 
-  /** @param {import("./frames.js").ServerEvent} event */
+  /** @param {import("../wire/frames.js").ServerEvent} event */
   event(event) {
     if (event.code === Event.ROUTES_LOST) return this.keepAlive();
     if (event.session !== this.session?.id) return undefined;

@@ -1,12 +1,12 @@
 /** Takes up offers, and renews leases with a ttl of their own every ttl/3, many in one RENEW. */
 
-import { Backoff, renewalAt } from "./clock.js";
-import { Limits, Op } from "./protocol.js";
+import { Backoff, renewalAt } from "../clock.js";
+import { Limits, Op } from "../wire/protocol.js";
 
 /** @typedef {import("./lease.js").Lease} Lease */
 
 export class Renewer {
-  /** @param {import("./cluster.js").Cluster} cluster */
+  /** @param {import("../net/cluster.js").Cluster} cluster */
   constructor(cluster) {
     this.cluster = cluster;
     this.clock = cluster.clock;
@@ -26,7 +26,7 @@ export class Renewer {
   /**
    * Follow the take-up of an offer (rule P8), and renew it from then on.
    *
-   * @param {Lease} lease @param {import("./cluster.js").Written} takeUp
+   * @param {Lease} lease @param {import("../net/cluster.js").Written} takeUp
    */
   async addOffer(lease, { answer, sent }) {
     this.#answered([lease], await answer, sent);
@@ -79,7 +79,7 @@ export class Renewer {
     this.#answered(leases, answer, sent);
   }
 
-  /** @param {Lease[]} leases @param {import("./frames.js").Answer | undefined} answer @param {number} sent */
+  /** @param {Lease[]} leases @param {import("../wire/frames.js").Answer | undefined} answer @param {number} sent */
   #answered(leases, answer, sent) {
     for (const [index, lease] of leases.entries()) {
       const settled = lease.renewed(answer?.items?.[index], sent);

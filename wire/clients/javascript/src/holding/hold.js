@@ -1,7 +1,7 @@
 /** A minimum hold: a lease that begins as long as the hold, and is brought down to its TTL. */
 
-import { Backoff } from "./clock.js";
-import { Op, Status } from "./protocol.js";
+import { Backoff } from "../clock.js";
+import { Op, Status } from "../wire/protocol.js";
 
 /**
  * Leave a long lease alone until it is about to end, then shorten it to `ttl`. Renewing it instead
@@ -10,7 +10,7 @@ import { Op, Status } from "./protocol.js";
  * The client's deadline is 1% early, which for a long hold is more than `ttl`. So a change never
  * asks for less than the rest of the hold, and it can take several to reach `ttl`.
  *
- * @param {import("./cluster.js").Cluster} cluster @param {import("./lease.js").Lease} lease
+ * @param {import("../net/cluster.js").Cluster} cluster @param {import("./lease.js").Lease} lease
  * @param {number} ttl @param {number} holdUntil
  * @returns {Promise<boolean>} whether the lease has that TTL now, and is to be renewed as usual
  */
@@ -41,7 +41,7 @@ export async function bringDown(cluster, lease, ttl, holdUntil) {
 /**
  * Only the answer to a renewal says who is ending a lease. It extends nothing now.
  *
- * @param {import("./cluster.js").Cluster} cluster @param {import("./lease.js").Lease} lease
+ * @param {import("../net/cluster.js").Cluster} cluster @param {import("./lease.js").Lease} lease
  */
 async function learnWhoEnds(cluster, lease) {
   lease.freeze();
