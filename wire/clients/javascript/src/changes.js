@@ -1,4 +1,4 @@
-/** What a watch shows its caller: changes, cursors, and how events become them (rule P7). */
+/** What a watch shows its caller: changes and cursors. */
 
 import { BadRequest } from "./errors.js";
 import { dateOf, limitOf, stateOf } from "./infos.js";
@@ -36,21 +36,30 @@ import { shown } from "./wire/requests.js";
 
 /** @typedef {GrantChange | Reset | Synced} Change */
 
-/** @internal @param {unknown} text @returns {[string, number, number]} @throws {BadRequest} */
+/**
+ * A cursor has a place in the log of each shard that is watched, separated by commas.
+ *
+ * @internal @param {unknown} text @returns {[string, number, number][]} @throws {BadRequest}
+ */
 export function parseCursor(text) {
-  const match = typeof text === "string" ? /^(.+):(\d+):(\d+)$/.exec(text) : null;
-  const [index, position] = [Number(match?.[2]), Number(match?.[3])];
-  const fits = match && Buffer.byteLength(match[1]) <= Limits.CLUSTER_ID_SIZE_MAX;
-  if (!fits || index < 1 || ![index, position].every(Number.isSafeInteger))
-    throw new BadRequest("cursor", `${shown(text)} is not CLUSTER:INDEX:POSITION`);
-  return [match[1], index, position];
+  const places = typeof text === "string" ? text.trim().split(",") : [""];
+  return places.map((place, at) => {
+    const match = /^(.+):(\d+):(\d+)$/.exec(place);
+    const [index, position] = [Number(match?.[2]), Number(match?.[3])];
+    const fits =
+      match && Buffer.byteLength(match[1]) <= Limits.CLUSTER_ID_SIZE_MAX && at < Limits.SHARDS_MAX;
+    if (!fits || index < 1 || ![index, position].every(Number.isSafeInteger))
+      throw new BadRequest("cursor", `${shown(text)} is not CLUSTER:INDEX:POSITION`);
+    return [match[1], index, position];
+  });
 }
 
 /**
+ * @internal
  * @param {Record<string, any>} change @param {string | null} cursor
  * @param {GrantChange["kind"]} kind @returns {GrantChange}
  */
-function publicChange(change, cursor, kind = change.kind) {
+export function publicChange(change, cursor, kind = change.kind) {
   const { token, owner, metadata, weight, offer } = change;
   return {
     kind,
@@ -66,55 +75,4 @@ function publicChange(change, cursor, kind = change.kind) {
     since: dateOf(change.since_us),
     cursor,
   };
-}
-
-/** Turns the events of one watch, over any number of connections, into changes. @internal */
-export class ChangeReader {
-  /** The holders so far, between a reset and the event that is synced. @type {Map<string, GrantChange> | undefined} */
-  #holders;
-  /** @type {Reset["cause"]} */
-  #cause = "start";
-  /** @type {[string, number, number] | null} */
-  #cursor;
-
-  /** @param {[string, number, number] | null} cursor */
-  constructor(cursor) {
-    this.#cursor = cursor;
-  }
-
-  /** Start an attempt, and return the field `after` of its WATCH. */
-  resume() {
-    this.#holders = undefined;
-    return this.#cursor;
-  }
-
-  /**
-   * An event's changes, or `reset`, all holders and `synced` once they are complete.
-   *
-   * @param {Record<string, any>} event @param {string} clusterId @returns {Change[]}
-   */
-  read(event, clusterId) {
-    const cursorOf = (/** @type {Record<string, any>} */ at) =>
-      `${clusterId}:${at.index}:${at.position}`;
-    /** @type {Record<string, any>[]} */
-    const changes = event.changes;
-    if (event.synced) this.#cursor = [clusterId, event.index, event.position];
-    if (event.reset) [this.#holders, this.#cause] = [new Map(), event.reset];
-    const holders = this.#holders;
-    if (!holders) return changes.map((change) => publicChange(change, cursorOf(change)));
-    for (const change of changes) {
-      const key = `${change.token}:${change.resource}`;
-      if (change.kind === "ended") holders.delete(key);
-      else holders.set(key, publicChange(change, null, "holder"));
-    }
-    if (!event.synced) return [];
-    this.#holders = undefined;
-    return [
-      { kind: "reset", cause: this.#cause, cursor: null },
-      ...[...holders.values()].sort(
-        (x, y) => +(x.name > y.name) - +(x.name < y.name) || x.token - y.token,
-      ),
-      { kind: "synced", cursor: cursorOf(event) },
-    ];
-  }
 }

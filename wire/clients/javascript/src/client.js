@@ -2,13 +2,11 @@
 
 import { Block, enclosing, mayBeNested } from "./holding/blocks.js";
 import { Clock } from "./clock.js";
-import { Cluster } from "./net/cluster.js";
 import { accessKeyOf } from "./net/credential.js";
 import { Dialer } from "./net/dialer.js";
 import { Election } from "./election.js";
 import { withEnvironment } from "./environment.js";
 import { BadRequest, NotAcquired } from "./errors.js";
-import { Holder } from "./holding/holder.js";
 import { Lock } from "./lock.js";
 import {
   ACQUIRE_OPTIONS,
@@ -26,19 +24,21 @@ import {
   tokenOf,
   WATCH_OPTIONS,
 } from "./options.js";
-import { Op, Status } from "./wire/protocol.js";
-import { ask, describe, list } from "./queries.js";
-import { checkRequest, resource } from "./wire/requests.js";
+import { checkOneKey } from "./placement.js";
+import { Limits, Op, Status } from "./wire/protocol.js";
+import { ask, describe, list, patienceOf } from "./queries.js";
+import { Router } from "./router.js";
+import { checkRequest, int, resource } from "./wire/requests.js";
 import { wantedOf } from "./holding/wanted.js";
-import { Watches } from "./watches.js";
+import { watch } from "./watching/watch.js";
 
 /**
  * @typedef {object} ClientOptions
- * @property {readonly string[] | string | undefined} [endpoints] The nodes' client addresses, as `host:port`: an array, or one string separated by commas or white space. Default: `RAFTLOCK_ENDPOINTS`, or ports 7401 to 7403 on 127.0.0.1.
+ * @property {readonly string[] | string | undefined} [endpoints] The nodes' client addresses, as `host:port`: an array, or one string separated by commas or white space. One address of any shard is enough for a set. Default: `RAFTLOCK_ENDPOINTS`, or ports 7401 to 7403 on 127.0.0.1.
  * @property {string | undefined} [owner] The label that others see on this client's locks. Default: `user@host:pid`.
  * @property {number | undefined} [sessionTtl] Milliseconds that the session survives without a keep-alive, from 1,000 to 300,000. Default: 10,000.
  * @property {number | undefined} [timeout] Milliseconds for which a request is retried, in addition to an acquire's `wait`. Default: 5,000.
- * @property {string | undefined} [clusterId] Refuse to connect to a cluster with any other ID.
+ * @property {string | undefined} [clusterId] Refuse to connect to a cluster with any other ID. For a set, it is the ID of an endpoint's shard.
  * @property {string | (() => string | Promise<string>) | undefined} [accessKey] The API key or JWT, if the nodes have an access file, or a function that returns one. The function is called again before a JWT expires.
  * @property {string | URL | undefined} [accessKeyFile] A file that holds the API key or JWT, in place of `accessKey`. It is read again before a JWT expires.
  * @property {import("node:tls").ConnectionOptions | undefined} [tls] Enables TLS. Pass the PEM contents of `ca`, and of `cert` and `key` for mTLS.
@@ -55,7 +55,7 @@ import { Watches } from "./watches.js";
  * @property {number | undefined} [weight] How much of `limit` this claim takes. Default: 1.
  */
 
-/** @typedef {string | Claim | readonly (string | Claim)[]} Names One name, or up to 64 that are granted together or not at all. */
+/** @typedef {string | Claim | readonly (string | Claim)[]} Names One name, or up to 64 that are granted together or not at all. On a set of shards, they need one placement key. */
 
 /**
  * @typedef {object} AcquireOptions
@@ -81,7 +81,7 @@ import { Watches } from "./watches.js";
  * @property {string | undefined} [prefix] Only locks whose names start with this.
  * @property {string | undefined} [owner] Only locks with this owner.
  * @property {boolean | undefined} [waiting] With `owner`: list that owner's waiters in place of its locks.
- * @property {number | undefined} [session] Only the locks, offers and waiters of this session.
+ * @property {number | undefined} [session] Only the locks, offers and waiters of this session. On a set of shards, it needs `shard(n)`.
  * @property {boolean | undefined} [stale] Read the connected node's own table, which may be out of date.
  * @property {number | undefined} [pageSize] Locks per request, from 1 to 1,000 (the default).
  */
@@ -112,6 +112,13 @@ import { Watches } from "./watches.js";
  * @property {AbortSignal | undefined} [signal] Ends the watch, which then throws the signal's reason.
  */
 
+/**
+ * @typedef {object} Shards A set of shards. An unsharded cluster is a set of one.
+ * @property {string} setId Empty if the cluster is unsharded, or its set has not formed.
+ * @property {number} connected The number of the shard that the client reached first.
+ * @property {{number: number, clusterId: string, addresses: string[]}[]} shards By number. The other shards' IDs are empty until the set has formed.
+ */
+
 /** @param {unknown} work @param {string} call */
 function checkWork(work, call) {
   if (typeof work !== "function")
@@ -119,8 +126,28 @@ function checkWork(work, call) {
 }
 
 /**
- * A connection to a raftlock cluster. It follows the leader, retries requests and renews its locks.
- * All durations are in milliseconds. An open client keeps the process running, so close it.
+ * @param {Client} client @param {import("./holding/wanted.js").Wanted} wanted
+ * @param {Block[]} blocks @param {boolean} forBlock
+ */
+async function acquireLock(client, wanted, blocks, forBlock) {
+  const { router, only, timeout } = client;
+  const { claims, wait, signal } = wanted;
+  const waitUntil = client.clock.now() + wait;
+  const where = () => {
+    if (router.count > 1) checkOneKey(claims.map((claim) => claim.name));
+    return router.numberOf(claims[0].name, only);
+  };
+  const patience = { until: waitUntil + timeout, failure: "cannot open a session", signal };
+  const lease = await router.on(where, patience, ({ holder }) =>
+    holder.acquire(wanted, blocks, forBlock, waitUntil),
+  );
+  return new Lock(lease, client);
+}
+
+/**
+ * A connection to a raftlock cluster or set of shards. It routes each call, follows the leader,
+ * retries requests and renews its locks. All durations are in milliseconds.
+ * An open client keeps the process running, so close it.
  */
 export class Client {
   /** The label that others see on this client's locks. @readonly */
@@ -131,16 +158,10 @@ export class Client {
   timeout;
   /** @internal */
   clock;
-  /** @internal */
-  cluster;
-  /** @internal @type {Holder} */
-  holder;
-  /** @internal @type {Watches} */
-  watches;
-  /** @internal */
-  closed = false;
-  /** Settles when `close` has finished. @internal @type {Promise<void> | undefined} */
-  closing;
+  /** @internal @type {Router} */
+  router;
+  /** The shard that it is confined to. @internal @type {number | undefined} */
+  only;
 
   /**
    * @param {ClientOptions} [options]
@@ -167,19 +188,8 @@ export class Client {
     this.sessionTtl = sessionTtl;
     this.timeout = timeout;
     this.clock = clock;
-    this.cluster = new Cluster({
-      endpoints: endpointList(endpoints),
-      clock,
-      random,
-      name: owner,
-      pinned: { clusterId },
-      accessKey,
-      dialer,
-      onEvent: (event) => this.holder.event(event),
-      onChange: () => this.holder.keepAlive(),
-    });
-    this.holder = new Holder(this);
-    this.watches = new Watches(this);
+    const way = { endpoints: endpointList(endpoints), clusterId, random, accessKey, dialer };
+    this.router = new Router(this, way);
   }
 
   /**
@@ -213,7 +223,7 @@ export class Client {
     checkOptions(options, ACQUIRE_OPTIONS, "acquire");
     const wanted = wantedOf(names, options);
     const blocks = mayBeNested(this, wanted) ? await enclosing(this) : [];
-    return new Lock(await this.holder.acquire(wanted, blocks, false), this);
+    return await acquireLock(this, wanted, blocks, false);
   }
 
   /**
@@ -264,7 +274,7 @@ export class Client {
       const wait = Math.max(Math.round(wanted.wait - entered.waited), 0);
       return await this.withLock(names, { ...options, wait }, work);
     }
-    const lock = new Lock(await this.holder.acquire(wanted, blocks, true), this);
+    const lock = await acquireLock(this, wanted, blocks, true);
     let result;
     try {
       result = await new Block(lock).run(work);
@@ -313,8 +323,10 @@ export class Client {
    * @returns {Promise<boolean>}
    */
   async check(name, token) {
-    const own = this.holder.leases.get(tokenOf(token));
-    if (own?.offer) await own.takeUp?.promise;
+    for (const { holder } of this.router.used.values()) {
+      const own = holder.leases.get(tokenOf(token));
+      if (own?.offer && own.claims.some((claim) => claim.name === name)) await own.takeUp?.promise;
+    }
     return (await ask(this, Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
   }
 
@@ -348,7 +360,8 @@ export class Client {
 
   /**
    * Iterate over every holder of every name, filtered by at most one of `prefix`, `owner` and
-   * `session`. Each page is consistent, but the table may change between pages.
+   * `session`. Each page is consistent, but the table may change between pages. It covers all
+   * shards, and throws if one that it needs is unavailable.
    *
    * @param {ListOptions} [options]
    * @returns {AsyncGenerator<import("./infos.js").LockInfo, void, void>}
@@ -362,7 +375,7 @@ export class Client {
    * Iterate over the holders of a name or a prefix, and then over every change, in order and once.
    * The watch opens when the iteration starts. From then on it resumes on another node whenever its
    * node fails, until the loop is left or the client is closed. It shows the past, so it proves no
-   * ownership.
+   * ownership. On a set, changes are in order for each name, but not across shards.
    *
    *     for await (const change of client.watch({ prefix: "jobs/" })) console.log(change);
    *
@@ -375,7 +388,7 @@ export class Client {
     checkOptions(options, WATCH_OPTIONS, "watch");
     if (typeof target === "object") checkOptions(target, WATCH_OPTIONS, "watch");
     const what = typeof target === "object" ? target : { name: target };
-    yield* this.watches.watch({ ...what, ...options });
+    yield* watch(this, { ...what, ...options });
   }
 
   /**
@@ -407,12 +420,46 @@ export class Client {
   }
 
   /**
-   * The status of the connected node. wire/PROTOCOL.md lists the fields, under NODE_STATUS.
+   * The status of the connected node, on the shard that was reached first unless the client is
+   * confined to one. wire/PROTOCOL.md lists the fields, under NODE_STATUS.
    *
    * @returns {Promise<Record<string, string | number | boolean>>}
    */
   async nodeStatus() {
-    return (await ask(this, Op.NODE_STATUS, [])).values;
+    const { router, only } = this;
+    const where = () => router.checked(only ?? router.routes.first.number);
+    return (await ask(this, Op.NODE_STATUS, [], { where })).values;
+  }
+
+  /**
+   * The set of shards, as the client knows it. It connects first, if it never has.
+   *
+   * @returns {Promise<Shards>}
+   * @throws {import("./errors.js").Unavailable} No node responded in time.
+   */
+  async shards() {
+    const { router } = this;
+    await router.discover(patienceOf(this));
+    const { setId, first, all } = router.routes;
+    const shards = all.map(({ number, clusterId, addresses }) => ({
+      number,
+      clusterId: clusterId ?? "",
+      addresses: [...addresses],
+    }));
+    return { setId, connected: first.number, shards };
+  }
+
+  /**
+   * The same client, confined to one shard: `list`, `watch` and `nodeStatus` cover only that shard,
+   * and a name of another is a BadRequest. They share connections and locks, so closing either
+   * closes both.
+   *
+   * @param {number} number
+   * @returns {Client}
+   */
+  shard(number) {
+    int(0, Limits.SHARDS_MAX - 1)(number, "shard");
+    return Object.assign(Object.create(this), { only: number });
   }
 
   /**
@@ -427,16 +474,7 @@ export class Client {
     checkOptions(options, CLOSE_OPTIONS, "close");
     const { timeout = 2_000 } = options;
     checkTimeout(timeout);
-    this.closed = true;
-    this.closing ??= this.#close(timeout);
-    await this.closing;
-  }
-
-  /** @param {number} timeout */
-  async #close(timeout) {
-    this.watches.close();
-    await this.holder.close(timeout);
-    this.cluster.close("the client was closed");
+    await this.router.close(timeout);
   }
 
   async [Symbol.asyncDispose]() {

@@ -25,6 +25,7 @@
 /** @typedef {import("./client.js").ListOptions} ListOptions */
 /** @typedef {import("./infos.js").LockInfo} LockInfo */
 /** @typedef {import("./client.js").Names} Names */
+/** @typedef {import("./client.js").Shards} Shards */
 /** @typedef {import("./client.js").WatchOptions} WatchOptions */
 
 export { Client } from "./client.js";
@@ -32,3 +33,4 @@ export { Clock } from "./clock.js";
 export { Election, Term } from "./election.js";
 export * from "./errors.js";
 export { Lock } from "./lock.js";
+export { shardOf } from "./placement.js";

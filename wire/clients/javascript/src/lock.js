@@ -35,8 +35,8 @@ export class Lock {
   }
 
   /**
-   * The fencing token, which is larger than that of every earlier grant. Send it with each write to
-   * the resource that the lock protects.
+   * The fencing token, which is larger than that of every earlier grant of its name. Send it with
+   * each write to the resource that the lock protects.
    */
   get token() {
     return this.lease.token;

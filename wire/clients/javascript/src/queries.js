@@ -51,30 +51,46 @@ export function refusalOf(answer) {
   return isForbidden(answer) ? forbidden(answer) : undefined;
 }
 
+/** @param {Client} client @returns {import("./router.js").Patience} */
+export function patienceOf({ clock, timeout }) {
+  return { until: clock.now() + timeout, failure: `the request timed out after ${timeout} ms` };
+}
+
 /**
  * Ask until the answer is final, for at most the client's `timeout`.
  *
  * @param {Client} client @param {number} op @param {unknown[]} fields
- * @param {Record<string, string>} [typed] what the caller calls the fields
+ * @param {object} [how]
+ * @param {Record<string, string>} [how.typed] what the caller calls the fields
+ * @param {() => number} [how.where] the shard; by default that of the name in the first field
+ * @param {import("./router.js").Patience} [how.patience]
  * @returns {Promise<Answer>}
  */
-export async function ask(client, op, fields, typed = TYPED) {
-  const { cluster, timeout } = client;
-  if (client.closed) throw new ClientClosed("the client is closed");
+export async function ask(client, op, fields, how = {}) {
+  const { router, only } = client;
+  const { typed = TYPED, patience = patienceOf(client) } = how;
+  const { where = () => router.numberOf(/** @type {string} */ (fields[0]), only) } = how;
   checkRequest([op, 1, ...fields], typed);
+  return await router.on(where, patience, ({ cluster }) =>
+    askCluster(router, cluster, op, fields, patience),
+  );
+}
+
+/**
+ * @param {import("./router.js").Router} router @param {import("./net/cluster.js").Cluster} cluster
+ * @param {number} op @param {unknown[]} fields @param {import("./router.js").Patience} patience
+ */
+async function askCluster(router, cluster, op, fields, { until, failure }) {
   const { rejected } = cluster;
-  const { answer, last, attempts } = await cluster.ask(op, fields, {
-    until: cluster.clock.now() + timeout,
-    signals: [rejected],
-  });
+  const { answer, last, attempts } = await cluster.ask(op, fields, { until, signals: [rejected] });
   // One that was sent before may have had its effect.
   if (rejected.aborted && attempts === 0) throw rejected.reason;
   const refusal = refusalOf(answer);
   if (refusal) throw refusal;
   if (answer?.final) return answer;
-  if (client.closed) throw new ClientClosed("the client was closed during the call");
-  const why = needsUpgrade(last) ? UPGRADE_NEEDED : cluster.trouble || "no response";
-  throw quotaError(last) ?? new Unavailable(`the request timed out after ${timeout} ms: ${why}`);
+  if (router.closed) throw new ClientClosed("the client was closed during the call");
+  const why = needsUpgrade(last) ? UPGRADE_NEEDED : cluster.why(last);
+  throw quotaError(last) ?? new Unavailable(`${failure}: ${why}`);
 }
 
 /**
@@ -152,20 +168,57 @@ export async function* list(client, options) {
   if (waiting && filter !== "owner")
     throw new BadRequest("waiting", "needs owner; get shows the waiters of a name");
 
-  const pages = async function* (/** @type {number} */ by, implied = {}) {
-    do {
-      const fields = [by, what, cursor, pageSize, stale];
-      const answer = await ask(client, Op.LIST, fields, { what: filter, limit: "pageSize" });
-      for (const info of answer.infos) yield publicInfo(Object.assign(info, implied));
-      ({ cursor } = answer);
-    } while (cursor !== "");
-  };
-  let cursor = "";
   const [by, older] = waiting ? [ListBy.WAITERS_BY_OWNER] : LISTS[filter];
-  try {
-    yield* pages(by);
-  } catch (error) {
-    if (!(error instanceof TooNew) || older === undefined || cursor !== "") throw error;
-    yield* pages(older, EXCLUSIVE);
+  const typed = { what: filter, limit: "pageSize" };
+  checkRequest([Op.LIST, 1, by, what, "", pageSize, stale], typed);
+  const { router, only } = client;
+  const first = patienceOf(client);
+  await router.discover(first);
+  const numbers = router.numbersOf(prefix ?? "", only);
+  if (filter === "session" && numbers.length > 1)
+    throw new BadRequest("session", "each shard numbers its own sessions; use shard(n).list");
+
+  const listOf = async function* (/** @type {number} */ number) {
+    let cursor = "";
+    const pages = async function* (/** @type {number} */ kind, implied = {}) {
+      do {
+        const patience = cursor === "" ? first : patienceOf(client);
+        const fields = [kind, what, cursor, pageSize, stale];
+        const answer = await ask(client, Op.LIST, fields, { typed, patience, where: () => number });
+        for (const info of answer.infos) yield publicInfo(Object.assign(info, implied));
+        ({ cursor } = answer);
+      } while (cursor !== "");
+    };
+    try {
+      yield* pages(by);
+    } catch (error) {
+      if (!(error instanceof TooNew) || older === undefined || cursor !== "") throw error;
+      yield* pages(older, EXCLUSIVE);
+    }
+  };
+  yield* byName(numbers.map(listOf));
+}
+
+/**
+ * Merge lists in the order of the names' UTF-8 bytes, as a node sorts them. It yields nothing until
+ * every list has begun, so a shard that is down fails the call at its start.
+ *
+ * @template {{name: string}} T
+ * @param {AsyncGenerator<T, void, void>[]} lists @returns {AsyncGenerator<T, void, void>}
+ */
+async function* byName(lists) {
+  const headOf = async (/** @type {AsyncGenerator<T, void, void>} */ rest) => {
+    const { value } = await rest.next();
+    return value ? [{ value, key: Buffer.from(value.name), rest }] : [];
+  };
+  const heads = (await Promise.all(lists.map(headOf))).flat();
+  while (heads.length > 1) {
+    const [{ value, rest }] = heads.sort((x, y) => x.key.compare(y.key));
+    yield value;
+    heads.splice(0, 1, ...(await headOf(rest)));
+  }
+  for (const { value, rest } of heads) {
+    yield value;
+    yield* rest;
   }
 }

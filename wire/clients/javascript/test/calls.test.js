@@ -58,7 +58,7 @@ ruled("an option that there is not is refused with its name", async ({ node, cli
     String(await thrown(calls.tll)),
     /tll: acquire has no such option; it takes ttl, wait, metadata, signal/,
   );
-  assert.deepEqual([node.requests, client.closed], [[], false]);
+  assert.deepEqual([node.requests, client.router.closed], [[], false]);
 });
 
 ruled("a wrong value is called as its caller called it", async ({ node, client }) => {
@@ -205,11 +205,11 @@ ruled("a silent node is left, also by a caller who waits for less", async (it) =
   node.script[Op.DESCRIBE] = () => null;
   const asking = ending(clock, () => client.get("x"));
   await settle();
-  const { current } = client.cluster;
+  const { current } = client.router.first.cluster;
   await clock.advance(2_000);
 
   assert.deepEqual(await asking, ["Unavailable", 500]);
-  assert.notEqual(client.cluster.current, current);
+  assert.notEqual(client.router.first.cluster.current, current);
 });
 
 ruled("close waits for a silent node no longer than it says", async ({ node, clock, client }) => {

@@ -20,7 +20,7 @@ function clientWith(t, tokens) {
   });
   const connect = () => node.connect();
   const client = new Client({ endpoints: "fake:1", clock, accessKey, connect });
-  t.after(() => client.cluster.close("the test is over"));
+  t.after(() => client.router.first.cluster.close("the test is over"));
   const sent = () => node.asked(Op.HELLO).map((fields) => fields[3]);
   return { node, clock, client, accessKey, sent };
 }
@@ -28,10 +28,10 @@ function clientWith(t, tokens) {
 test("a connection is left only for one that the node has accepted", async (t) => {
   const { clock, client, sent } = clientWith(t, ["one", new Error("down"), "bad", "two\n"]);
   await settled(clock, client.get("x"));
-  const first = client.cluster.current;
+  const first = client.router.first.cluster.current;
 
   await clock.advance(65_000);
-  assert.deepEqual([sent(), client.cluster.current], [["one", "bad"], first]);
+  assert.deepEqual([sent(), client.router.first.cluster.current], [["one", "bad"], first]);
   await clock.advance(10_000);
   assert.deepEqual([sent(), first.closed], [["one", "bad", "two"], true]);
 });

@@ -33,11 +33,13 @@ test("a key file wins over a key, and an option over both", async () => {
 
   assert.deepEqual(
     await Promise.all(
-      clients.map(({ cluster: { accessKey } }) => (accessKey?.call ? accessKey() : accessKey)),
+      clients
+        .map(({ router }) => router.first.cluster.accessKey)
+        .map((accessKey) => (accessKey?.call ? accessKey() : accessKey)),
     ),
     ["plain", "filed", "own", null],
   );
-  assert.deepEqual(clients[0].cluster.endpoints, ["a:1", "b:2"]);
+  assert.deepEqual(clients[0].router.first.cluster.endpoints, ["a:1", "b:2"]);
 });
 
 test("the timeout is a duration as on the command line", () => {

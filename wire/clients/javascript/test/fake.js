@@ -168,9 +168,10 @@ export function ruled(name, run) {
     try {
       await run({ node, clock, client });
     } finally {
-      client.watches.close();
-      client.cluster.close("the test is over");
-      client.holder.session?.end("the test is over", false);
+      client.router.closing.abort();
+      client.router.first.feeds.close();
+      client.router.first.cluster.close("the test is over");
+      client.router.first.holder.session?.end("the test is over", false);
       node.drop();
     }
   });

@@ -343,7 +343,7 @@ test(
 
     assert.deepEqual(checks, [true, true, true, true]);
     assert.ok(next.token > own.token);
-    assert.notEqual(b.cluster.current.address, address);
+    assert.notEqual(b.router.first.cluster.current.address, address);
     await Promise.all([next.release(), inSession.release()]);
     const changes = [(await pending).value];
     for await (const change of watch) if (changes.push(change) === 5) break;

@@ -87,9 +87,9 @@ for (const ttl of TTLS) {
     const socket = slow ? "a socket that writes late" : "a socket";
     ruled(`the take-up has left ${socket} when the block begins; ttl ${ttl}`, async (it) => {
       const block = await waiting(it, { ttl });
-      if (slow) it.client.cluster.current.socket.cork();
+      if (slow) it.client.router.first.cluster.current.socket.cork();
       await block.offer();
-      it.client.cluster.current.socket.uncork();
+      it.client.router.first.cluster.current.socket.uncork();
       await settle();
 
       assert.deepEqual(block.renewalsAtStart, [[[["x", 50]]]]);
@@ -102,7 +102,7 @@ for (const ttl of TTLS) {
     "the write fails": (cluster) => cluster.current.socket.destroy(),
   })) {
     ruled(`an offer is renewed first if ${why}; ttl ${ttl}`, async (it) => {
-      const { cluster } = it.client;
+      const { cluster } = it.client.router.first;
       const { promise, resolve } = Promise.withResolvers();
       it.node.script[Op.RENEW] = () => promise;
       const block = await waiting(it, { ttl });
@@ -272,10 +272,10 @@ ruled("a block does not begin on an offer that ran out while another stalled", a
   const { node, clock, client } = it;
   node.script[Op.ACQUIRE] = (_session, slot) => [OFFERED, true, 0, 50 + slot, 5];
   // Both writes are reported in one step, so both offers are still good at that point.
-  const { write } = client.cluster;
+  const { write } = client.router.first.cluster;
   const { promise: both, resolve } = Promise.withResolvers();
-  client.cluster.write = async (...request) => {
-    const written = await write.apply(client.cluster, request);
+  client.router.first.cluster.write = async (...request) => {
+    const written = await write.apply(client.router.first.cluster, request);
     await both;
     return written;
   };
@@ -301,7 +301,7 @@ ruled("check does not wait for an offer that is lost", async (it) => {
 ruled("an abort that comes with the offer cancels it, and the block does not begin", async (it) => {
   const stopping = new AbortController();
   const block = await waiting(it, { signal: stopping.signal });
-  it.client.cluster.current.socket.once("data", () => stopping.abort("stop"));
+  it.client.router.first.cluster.current.socket.once("data", () => stopping.abort("stop"));
   await block.offer();
 
   assert.deepEqual([await block.ended, block.lock], ["stop", undefined]);
@@ -320,7 +320,7 @@ ruled("an abort after the block has begun leaves its offer alone", async (it) =>
 
 ruled("a CUT that comes while the take-up is being written keeps the block out", async (it) => {
   const block = await waiting(it, { ttl: 0 });
-  const { socket } = it.client.cluster.current;
+  const { socket } = it.client.router.first.cluster.current;
   socket.cork();
   await block.offer();
   block.tell(Event.CUT, "x", 50);
@@ -350,7 +350,7 @@ for (const [left, remaining] of [
 ]) {
   ruled(`a session-bound offer lasts no longer than its session's ${left} ms`, async (it) => {
     const block = await waiting(it, { ttl: 0 });
-    it.client.holder.session.alive = left;
+    it.client.router.first.holder.session.alive = left;
     await block.offer();
 
     assert.equal(block.lock?.remaining, remaining);
@@ -395,7 +395,7 @@ for (const [infos, held] of [
     it.node.script[Op.KEEP_ALIVE] = () => [OK, true, 2];
     it.node.script[Op.LIST] = () => [OK, true, 0, infos, ""];
     it.node.push(Event.ROUTES_LOST);
-    while (it.client.holder.session.seen < 2) await settle();
+    while (it.client.router.first.holder.session.seen < 2) await settle();
 
     assert.equal(lock.held, held);
   });

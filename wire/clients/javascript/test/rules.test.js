@@ -120,7 +120,7 @@ ruled(
     work.catch(() => {}); // Looked at below, when it has ended.
     while (!finish) await settle();
     await clock.advance(TTL);
-    const during = [client.holder.leases.size, node.asked(Op.RELEASE)];
+    const during = [client.router.first.holder.leases.size, node.asked(Op.RELEASE)];
     finish();
     const error = await settled(clock, work);
     await settle();
@@ -263,8 +263,8 @@ ruled("what the access file does not allow is Forbidden, at once", async (it) =>
   node.script[Op.DESCRIBE] = node.script[Op.ACQUIRE] = () => refused;
   const errors = [await settled(clock, client.get("x")), await settled(clock, client.acquire("x"))];
   node.script[Op.OPEN_SESSION] = () => [Status.UNAUTHENTICATED, false, "who are you"];
-  client.holder.session.end("it is over", false);
-  client.holder.session = undefined;
+  client.router.first.holder.session.end("it is over", false);
+  client.router.first.holder.session = undefined;
   errors.push(await settled(clock, client.acquire("x")));
 
   assert.deepEqual(
@@ -303,7 +303,7 @@ test("a key that one node does not know yet is no error", async () => {
   behind.script[Op.HELLO] = () => [Status.UNAUTHENTICATED, false, "who is that"];
   const client = clientOf({ "behind:1": behind, "fake:1": current }, "behind:1,fake:1", clock);
   const page = await settled(clock, client.list().next());
-  client.cluster.close("the test is over");
+  client.router.first.cluster.close("the test is over");
 
   assert.deepEqual([behind.asked(Op.HELLO).length, page.done], [1, true]);
 });
@@ -322,7 +322,7 @@ test("a learnt address does not lead into another cluster", async () => {
   delete nodes["copy:1"];
   copy.drop();
   const error = await settled(clock, client.get("x"), 100);
-  client.cluster.close("the test is over");
+  client.router.first.cluster.close("the test is over");
 
   assert.ok(error instanceof Unavailable, String(error));
   assert.deepEqual([...new Set(original.requests.map(([op]) => op))], [Op.HELLO]);
@@ -352,7 +352,7 @@ ruled(
     const other = await settled(clock, client.acquire("y", { ttl: 60_000 }));
     node.script[Op.CANCEL] = () => [Status.CANCELLED, true, 0, 2, 50];
     await clock.advance(1_000);
-    const free = client.holder.session.acquires.size;
+    const free = client.router.first.holder.session.acquires.size;
 
     assert.ok(error instanceof OutcomeUnknown && error.cause instanceof Unavailable, String(error));
     assert.deepEqual([other.token, free], [51, 0]);
@@ -464,7 +464,7 @@ ruled(
     const lock = await settled(clock, client.acquire("x", { ttl: TTL, wait: 60_000 }), 100);
 
     assert.deepEqual(
-      [lock.token, client.holder.session.seen, node.asked(Op.LIST)],
+      [lock.token, client.router.first.holder.session.seen, node.asked(Op.LIST)],
       [50, 1, [[2, 7, "", 1_000, false]]],
     );
     const [first, second] = node.asked(Op.ACQUIRE);
@@ -540,7 +540,7 @@ ruled(
       await settled(clock, client.acquire("ending", { ttl: 0 })),
       await settled(clock, client.acquire("kept", { ttl: 0 })),
     ];
-    const { alive } = client.holder.session;
+    const { alive } = client.router.first.holder.session;
     node.script[Op.KEEP_ALIVE] = () => [OK, true, 2];
     node.script[Op.LIST] = () => [
       OK,
@@ -561,7 +561,7 @@ ruled(
   async ({ node, clock, client }) => {
     node.script[Op.ACQUIRE] = grant(50);
     const lock = await settled(clock, client.acquire("x", { ttl: 0 }));
-    const { alive } = client.holder.session;
+    const { alive } = client.router.first.holder.session;
     node.script[Op.KEEP_ALIVE] = () => [OK, true, 1];
     node.script[Op.LIST] = () => [UNKNOWN, false];
     await clock.advance(alive - clock.now() - 1);
@@ -631,7 +631,7 @@ ruled(
     await settle();
 
     assert.deepEqual(
-      [lock.held, client.holder.session.seen, client.holder.session.over],
+      [lock.held, client.router.first.holder.session.seen, client.router.first.holder.session.over],
       [true, 0, false],
     );
   },
@@ -651,7 +651,7 @@ ruled(
 
     assert.deepEqual([own.held, inSession.held, next.held], [true, false, true]);
     assert.deepEqual(
-      [node.asked(Op.ACQUIRE).at(-1).slice(0, 3), client.holder.session.id],
+      [node.asked(Op.ACQUIRE).at(-1).slice(0, 3), client.router.first.holder.session.id],
       [[8, 0, 1], 8],
     );
   },
@@ -660,9 +660,9 @@ ruled(
 ruled("a lock that was released leaves nothing behind", async ({ node, clock, client }) => {
   node.script[Op.ACQUIRE] = grant(50);
   const remains = () => [
-    getEventListeners(client.holder.session.ending.signal, "abort").length,
-    client.holder.session.acquires.size,
-    client.holder.leases.size,
+    getEventListeners(client.router.first.holder.session.ending.signal, "abort").length,
+    client.router.first.holder.session.acquires.size,
+    client.router.first.holder.leases.size,
     clock.timers.size,
   ];
   const found = [];

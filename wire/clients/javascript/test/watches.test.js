@@ -63,7 +63,7 @@ for (const [how, fail] of Object.entries({
     const seen = collect(client.watch("x", { cursor: "fake:5:1" }));
     await send(node, [change("granted", 1)]);
     await send(node, [], { at: [20, 0] });
-    const before = client.watches.cluster.current;
+    const before = client.router.first.feeds.cluster.current;
     await fail(it);
     await settle();
     await clock.advance(100);
@@ -77,7 +77,7 @@ for (const [how, fail] of Object.entries({
         ["fake", 20, 0],
       ],
     );
-    assert.notEqual(client.watches.cluster.current, before);
+    assert.notEqual(client.router.first.feeds.cluster.current, before);
     assert.deepEqual(seen, ["granted1", "ended1"]);
   });
 }
@@ -101,7 +101,7 @@ ruled(
     await send(node, [change("granted", 1), change("ended", 1)]);
     await first;
     for (let index = 11; index < 20; index += 1) await send(node, [], { at: [index, 0] });
-    const stopped = [node.asked(Op.WATCH_ACK), client.watches.feeds.get(1).events.length];
+    const stopped = [node.asked(Op.WATCH_ACK), client.router.first.feeds.feeds.get(1).events.length];
     await watch.next();
     watch.next();
     await settle();
@@ -140,7 +140,7 @@ ruled(
       [2, false],
       [4, false],
     ]);
-    assert.deepEqual([node.sockets.size, client.watches.feeds.size], [0, 0]);
+    assert.deepEqual([node.sockets.size, client.router.first.feeds.feeds.size], [0, 0]);
   },
 );
 
@@ -149,7 +149,7 @@ ruled("a watch that no node accepts fails with the reason", async ({ node, clock
   const error = await settled(clock, client.watch("x").next(), 200);
 
   assert.match(String(error), /^Unavailable: cannot open a watch: fake:1: .*upgrade/);
-  assert.deepEqual([clock.now() >= 5_000, client.watches.cluster], [true, undefined]);
+  assert.deepEqual([clock.now() >= 5_000, client.router.first.feeds.cluster], [true, undefined]);
 });
 
 ruled("bad arguments of watches and elections are named", async ({ node, client }) => {

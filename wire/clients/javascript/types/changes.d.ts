@@ -1,5 +1,5 @@
 // Generated from the JSDoc in src/ by `npm run types`. Do not edit.
-/** What a watch shows its caller: changes, cursors, and how events become them (rule P7). */
+/** What a watch shows its caller: changes and cursors. */
 export type GrantChange = {
     /**
      * `holder`: it held the name at the time of a `reset`.

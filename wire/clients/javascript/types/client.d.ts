@@ -5,7 +5,7 @@ import { Election } from "./election.js";
 import { Lock } from "./lock.js";
 export type ClientOptions = {
     /**
-     * The nodes' client addresses, as `host:port`: an array, or one string separated by commas or white space. Default: `RAFTLOCK_ENDPOINTS`, or ports 7401 to 7403 on 127.0.0.1.
+     * The nodes' client addresses, as `host:port`: an array, or one string separated by commas or white space. One address of any shard is enough for a set. Default: `RAFTLOCK_ENDPOINTS`, or ports 7401 to 7403 on 127.0.0.1.
      */
     endpoints?: readonly string[] | string | undefined;
     /**
@@ -21,7 +21,7 @@ export type ClientOptions = {
      */
     timeout?: number | undefined;
     /**
-     * Refuse to connect to a cluster with any other ID.
+     * Refuse to connect to a cluster with any other ID. For a set, it is the ID of an endpoint's shard.
      */
     clusterId?: string | undefined;
     /**
@@ -120,7 +120,7 @@ export type ListOptions = {
      */
     waiting?: boolean | undefined;
     /**
-     * Only the locks, offers and waiters of this session.
+     * Only the locks, offers and waiters of this session. On a set of shards, it needs `shard(n)`.
      */
     session?: number | undefined;
     /**
@@ -194,12 +194,30 @@ export type WatchOptions = {
      */
     signal?: AbortSignal | undefined;
 };
+export type Shards = {
+    /**
+     * Empty if the cluster is unsharded, or its set has not formed.
+     */
+    setId: string;
+    /**
+     * The number of the shard that the client reached first.
+     */
+    connected: number;
+    /**
+     * By number. The other shards' IDs are empty until the set has formed.
+     */
+    shards: {
+        number: number;
+        clusterId: string;
+        addresses: string[];
+    }[];
+};
 /**
- * A connection to a raftlock cluster. It follows the leader, retries requests and renews its locks.
- * All durations are in milliseconds. An open client keeps the process running, so close it.
+ * A connection to a raftlock cluster or set of shards. It routes each call, follows the leader,
+ * retries requests and renews its locks. All durations are in milliseconds.
+ * An open client keeps the process running, so close it.
  */
 export declare class Client {
-    #private;
     /** The label that others see on this client's locks. @readonly */
     readonly owner: string;
     /**
@@ -305,7 +323,8 @@ export declare class Client {
     describe(name: string, options?: GetOptions): Promise<Description>;
     /**
      * Iterate over every holder of every name, filtered by at most one of `prefix`, `owner` and
-     * `session`. Each page is consistent, but the table may change between pages.
+     * `session`. Each page is consistent, but the table may change between pages. It covers all
+     * shards, and throws if one that it needs is unavailable.
      *
      * @param {ListOptions} [options]
      * @returns {AsyncGenerator<import("./infos.js").LockInfo, void, void>}
@@ -315,7 +334,7 @@ export declare class Client {
      * Iterate over the holders of a name or a prefix, and then over every change, in order and once.
      * The watch opens when the iteration starts. From then on it resumes on another node whenever its
      * node fails, until the loop is left or the client is closed. It shows the past, so it proves no
-     * ownership.
+     * ownership. On a set, changes are in order for each name, but not across shards.
      *
      *     for await (const change of client.watch({ prefix: "jobs/" })) console.log(change);
      *
@@ -347,11 +366,28 @@ export declare class Client {
         now?: boolean;
     }): Promise<boolean>;
     /**
-     * The status of the connected node. wire/PROTOCOL.md lists the fields, under NODE_STATUS.
+     * The status of the connected node, on the shard that was reached first unless the client is
+     * confined to one. wire/PROTOCOL.md lists the fields, under NODE_STATUS.
      *
      * @returns {Promise<Record<string, string | number | boolean>>}
      */
     nodeStatus(): Promise<Record<string, string | number | boolean>>;
+    /**
+     * The set of shards, as the client knows it. It connects first, if it never has.
+     *
+     * @returns {Promise<Shards>}
+     * @throws {import("./errors.js").Unavailable} No node responded in time.
+     */
+    shards(): Promise<Shards>;
+    /**
+     * The same client, confined to one shard: `list`, `watch` and `nodeStatus` cover only that shard,
+     * and a name of another is a BadRequest. They share connections and locks, so closing either
+     * closes both.
+     *
+     * @param {number} number
+     * @returns {Client}
+     */
+    shard(number: number): Client;
     /**
      * End all watches, cancel pending acquires, release all locks and close the session, waiting at
      * most `timeout` milliseconds (default: 2,000). A lock that is still in use is lost: its signal

@@ -13,6 +13,7 @@ export type Leader = import("./election.js").Leader;
 export type ListOptions = import("./client.js").ListOptions;
 export type LockInfo = import("./infos.js").LockInfo;
 export type Names = import("./client.js").Names;
+export type Shards = import("./client.js").Shards;
 export type WatchOptions = import("./client.js").WatchOptions;
 /**
  * The raftlock client for Node.js.
@@ -38,9 +39,11 @@ export type WatchOptions = import("./client.js").WatchOptions;
 /** @typedef {import("./client.js").ListOptions} ListOptions */
 /** @typedef {import("./infos.js").LockInfo} LockInfo */
 /** @typedef {import("./client.js").Names} Names */
+/** @typedef {import("./client.js").Shards} Shards */
 /** @typedef {import("./client.js").WatchOptions} WatchOptions */
 export { Client } from "./client.js";
 export { Clock } from "./clock.js";
 export { Election, Term } from "./election.js";
 export * from "./errors.js";
 export { Lock } from "./lock.js";
+export { shardOf } from "./placement.js";

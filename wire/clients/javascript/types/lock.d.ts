@@ -12,8 +12,8 @@ export declare class Lock {
      */
     get names(): string[];
     /**
-     * The fencing token, which is larger than that of every earlier grant. Send it with each write to
-     * the resource that the lock protects.
+     * The fencing token, which is larger than that of every earlier grant of its name. Send it with
+     * each write to the resource that the lock protects.
      */
     get token(): number;
     /**

@@ -220,8 +220,7 @@ export class Acquire {
   #unanswered(last) {
     const refused = last !== undefined && REFUSALS.has(last.status);
     const nothingLeft = this.attempts === 0 || (this.attempts === 1 && refused);
-    const why =
-      last?.why ?? last?.reason ?? last?.problem ?? (this.cluster.trouble || "no response");
+    const why = this.cluster.why(last, last?.why ?? last?.reason ?? last?.problem);
     const error =
       this.stopReason ??
       quotaError(last, this.label) ??

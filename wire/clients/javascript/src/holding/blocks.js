@@ -24,6 +24,9 @@ let lastBlock = 0;
 
 const openBlocks = () => started.getStore()?.filter((block) => block.open) ?? [];
 
+/** `client.shard(n)` is the same client. @param {Client} client @param {Lock} lock */
+const isOf = (client, lock) => lock.client.router === client.router;
+
 export class Block {
   /** @param {Lock} lock */
   constructor(lock) {
@@ -118,14 +121,14 @@ export class Block {
 export function mayBeNested(client, { claims, wait }) {
   const overlaps = (/** @type {Lock} */ lock) =>
     claims.some(({ name }) => lock.names.includes(name));
-  return openBlocks().some(({ lock }) => lock.client === client && (wait > 0 || overlaps(lock)));
+  return openBlocks().some(({ lock }) => isOf(client, lock) && (wait > 0 || overlaps(lock)));
 }
 
 /** The blocks of a client that enclose the caller, innermost first. @param {Client} client */
 export async function enclosing(client) {
   const frames = await awaiters();
   for (const { lock } of openBlocks()) if (lock.lease.overdue) await lock.lease.takeUp?.promise;
-  return openBlocks().filter(({ lock, frame }) => lock.client === client && frames.includes(frame));
+  return openBlocks().filter(({ lock, frame }) => isOf(client, lock) && frames.includes(frame));
 }
 
 /**

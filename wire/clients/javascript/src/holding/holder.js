@@ -1,4 +1,4 @@
-/** The part of a client that holds locks: its session, its acquires and its leases. */
+/** The part of a client that holds locks on one shard: its session, its acquires and its leases. */
 
 import { Acquire } from "./acquire.js";
 import { enclosing, holdingOf, keptBy, refuseSelfDeadlock } from "./blocks.js";
@@ -23,11 +23,13 @@ export class Holder {
   opening;
   /** Releases that are running in the background. @type {Set<Promise<unknown>>} */
   releasing = new Set();
+  /** Its cluster is gone, and with it all of its locks. */
+  #abandoned = false;
 
-  /** @param {import("../client.js").Client} client */
-  constructor(client) {
+  /** @param {import("../client.js").Client} client @param {import("../net/cluster.js").Cluster} cluster */
+  constructor(client, cluster) {
     this.client = client;
-    this.cluster = client.cluster;
+    this.cluster = cluster;
     this.clock = client.clock;
     this.renewer = new Renewer(this.cluster);
   }
@@ -38,24 +40,24 @@ export class Holder {
    * @param {Wanted} wanted
    * @param {Block[]} blocks those that enclose the caller
    * @param {boolean} forBlock a block may begin on an offer (rule P8), unless it has a minimum hold
+   * @param {number} waitUntil
    * @returns {Promise<Lease>}
    */
-  async acquire(wanted, blocks, forBlock) {
+  async acquire(wanted, blocks, forBlock, waitUntil) {
     const { claims, metadata, signal } = wanted;
     const { owner, timeout } = this.client;
     const ttl = Math.max(wanted.ttl, wanted.minHold);
     const entersOnOffer = forBlock && wanted.minHold === 0;
-    if (this.client.closed) throw new ClientClosed("the client is closed");
     signal?.throwIfAborted();
-    const waitUntil = this.clock.now() + wanted.wait;
     const limit = waitUntil + timeout;
-    let kept = keptBy(blocks);
+    // Another shard's tokens mean nothing here.
+    let kept = keptBy(blocks).filter((lease) => this.leases.get(lease.token) === lease);
     refuseSelfDeadlock(kept, wanted, owner);
     for (;;) {
       const session = await this.#sessionWithin(limit, signal);
       signal?.throwIfAborted();
       // What begins after `close`, it would not cancel.
-      if (this.client.closed) throw new ClientClosed("the client was closed during the call");
+      if (this.client.router.closed) throw new ClientClosed("the client was closed during the call");
       if (!(session instanceof Session)) throw session;
       const left = Math.max(Math.round(waitUntil - this.clock.now()), 0);
       const wait = Math.min(left, Limits.WAIT_MS_MAX);
@@ -127,7 +129,7 @@ export class Holder {
     const { rejected } = this.cluster;
     const signals = signal ? [signal, rejected] : [rejected];
     const opened = await this.clock.within(this.opening, limit - this.clock.now(), ...signals);
-    const why = this.cluster.trouble || "no response";
+    const why = this.cluster.why();
     return opened ?? rejected.reason ?? new Unavailable(`cannot open a session: ${why}`);
   }
 
@@ -192,7 +194,7 @@ export class Holder {
     const until = this.clock.now() + lease.span;
     const released = this.cluster
       .ask(Op.RELEASE, [lease.name, lease.token], { until })
-      .then(({ answer }) => answer?.status);
+      .then(({ answer }) => (this.#abandoned ? Status.NOT_HELD : answer?.status));
     this.releasing.add(released);
     released.finally(() => this.releasing.delete(released));
     return released;
@@ -211,6 +213,13 @@ export class Holder {
 
   keepAlive() {
     this.session?.keepAlive();
+  }
+
+  /** End the session and lose the locks, without telling the cluster. @param {string} why */
+  abandon(why) {
+    this.#abandoned = true;
+    for (const lease of [...this.leases.values()]) lease.lose(why);
+    this.session?.end(why, false);
   }
 
   /** Cancel the acquires, release the locks and close the session. @param {number} timeout */

@@ -76,7 +76,7 @@ export class Session {
     if (overQuota) throw overQuota;
     if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
     if (answer && isForbidden(answer)) throw forbidden(answer);
-    throw new Unavailable(`cannot open a session: ${cluster.trouble || "no response"}`);
+    throw new Unavailable(`cannot open a session: ${cluster.why()}`);
   }
 
   get over() {

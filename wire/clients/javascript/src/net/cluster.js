@@ -14,6 +14,10 @@ import { Op, Status } from "../wire/protocol.js";
 const ANSWER_MS = 2_000;
 const MOVE_MS_MIN = 1_000;
 const MOVE_MS_MAX = 30_000;
+/** After this many connections that led to no final answer, a shard may have moved or been replaced. */
+const DIALS_BEFORE_REFETCH = 3;
+const OTHER_SHARD = "other shard";
+const NOT_FORMED = "its set of shards has not formed yet; every shard must be running";
 
 /**
  * @typedef {import("../wire/frames.js").Answer} Answer
@@ -49,28 +53,31 @@ const isUnattached = (answer) =>
   answer?.status === Status.BAD_REQUEST && !answer.final && answer.field === "session";
 
 /** An AbortController whose signal any number of calls may listen to. */
-function sharedController() {
+export function sharedController() {
   const controller = new AbortController();
   setMaxListeners(0, controller.signal);
   return controller;
 }
 
+/**
+ * @typedef {object} ClusterOptions
+ * @property {import("./routes.js").Routes} routes
+ * @property {import("./routes.js").Route} route the only cluster to talk to, once it is known
+ * @property {import("../clock.js").Clock} clock
+ * @property {() => number} random
+ * @property {string} name
+ * @property {string | import("./credential.js").KeyFunction | null} accessKey
+ * @property {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} dialer
+ * @property {(event: import("../wire/frames.js").ServerEvent) => void} onEvent
+ * @property {() => void} onChange the connection is a new one, or was lost
+ * @property {boolean} [follows] whether to move to the leader
+ */
+
 export class Cluster {
-  /**
-   * @param {object} options
-   * @param {string[]} options.endpoints
-   * @param {import("../clock.js").Clock} options.clock
-   * @param {() => number} options.random
-   * @param {string} options.name
-   * @param {{clusterId: string | null}} options.pinned the only cluster to talk to, once it is known
-   * @param {string | import("./credential.js").KeyFunction | null} options.accessKey
-   * @param {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} options.dialer
-   * @param {(event: import("../wire/frames.js").ServerEvent) => void} options.onEvent
-   * @param {() => void} options.onChange the connection is a new one, or was lost
-   * @param {boolean} [options.follows] whether to move to the leader
-   */
+  /** @param {ClusterOptions} options */
   constructor(options) {
-    const { endpoints, clock, random, name, pinned, accessKey } = options;
+    const { routes, route, clock, random, name, accessKey } = options;
+    const { endpoints } = routes;
     const { dialer, onEvent, onChange, follows = true } = options;
     if (endpoints.length === 0)
       throw new BadRequest("endpoints", "at least one host:port is required");
@@ -79,7 +86,8 @@ export class Cluster {
     this.clock = clock;
     this.random = random;
     this.name = name;
-    this.pinned = pinned;
+    this.routes = routes;
+    this.route = route;
     this.follows = follows;
     this.accessKey = accessKey;
     this.dialer = dialer;
@@ -89,7 +97,11 @@ export class Cluster {
     this.credential = new Credential(accessKey, clock, this.closing.signal);
     /** Ends the wait for a new token when the connection is no longer the current one. */
     this.refreshing = new AbortController();
-    this.turn = Math.floor(random() * endpoints.length);
+    const reported = this.#reported.length;
+    /** The address that was tried last. */
+    this.turn = Math.floor(random() * (reported || endpoints.length)) - Math.sign(reported);
+    /** Attempts to connect since the last final answer. */
+    this.dials = 0;
     /** @type {Map<number, string>} */
     this.nodes = new Map();
     /** @type {Connection | undefined} */
@@ -124,8 +136,24 @@ export class Cluster {
     return this.rejecting.signal;
   }
 
+  /** The addresses to try before the endpoints, which in a set are mostly those of other shards. */
+  get #reported() {
+    return this.routes.isSharded ? this.route.addresses : [];
+  }
+
   get closed() {
     return this.closing.signal.aborted;
+  }
+
+  /**
+   * Why a request has no final answer, for people. In a set, it names the shard.
+   *
+   * @param {Answer} [last] the last answer @param {string} [known] a better reason than the last connection's
+   */
+  why(last, known) {
+    const unformed = this.route.clusterId === "" || last?.reason === "shards";
+    const why = unformed ? NOT_FORMED : (known ?? (this.trouble || "no response"));
+    return this.routes.isSharded ? `shard ${this.route.number}: ${why}` : why;
   }
 
   /**
@@ -134,11 +162,9 @@ export class Cluster {
    * @param {Pick<Cluster, "onEvent" | "onChange">} listener @returns {Cluster}
    */
   another(listener) {
-    const { endpoints, clock, random, name, pinned, accessKey, dialer } = this;
-    const options = { endpoints, clock, random, name, pinned, accessKey, dialer, follows: false };
-    const other = new Cluster({ ...options, ...listener });
-    other.nodes = this.nodes;
-    return other;
+    const { routes, route, clock, random, name, accessKey, dialer } = this;
+    const options = { routes, route, clock, random, name, accessKey, dialer, follows: false };
+    return new Cluster({ ...options, ...listener });
   }
 
   /** @param {string} why */
@@ -189,7 +215,7 @@ export class Cluster {
     };
     const inTime = (/** @type {Promise<any>} */ promise) =>
       this.clock.within(promise, until - this.clock.now(), this.closing.signal, ...signals);
-    const connection = this.current ?? (await inTime(this.#connected()));
+    const connection = this.current ?? (await inTime(this.connected()));
     if (!connection) return none;
     if (session) {
       const known = this.#attach(connection, session);
@@ -242,6 +268,7 @@ export class Cluster {
   async #request(connection, op, fields, onWritten) {
     const sent = this.clock.now();
     const answer = await connection.request(op, fields, ANSWER_MS, onWritten);
+    if (answer?.final) this.dials = 0;
     const silent = !answer && this.clock.now() >= sent + ANSWER_MS;
     if (silent || answer?.status === Status.NO_QUORUM)
       this.abandon(connection, answer?.why ?? "no response");
@@ -274,7 +301,8 @@ export class Cluster {
   }
 
   /** @returns {Promise<Connection | undefined>} undefined once the client is closed */
-  #connected() {
+  connected() {
+    if (this.current) return Promise.resolve(this.current);
     this.connecting ??= this.#connect().finally(() => {
       this.connecting = undefined;
     });
@@ -295,10 +323,22 @@ export class Cluster {
         continue;
       }
       if (this.closed) break;
-      const addresses = [...new Set([...this.endpoints, ...this.nodes.values()])];
+      const { route } = this;
+      if ((this.dials += 1) > DIALS_BEFORE_REFETCH || route.clusterId === "")
+        this.routes.refetch(route, this.#probe);
+      if (route.clusterId === "") {
+        await this.clock.sleep(this.pauses.next(), this.closing.signal);
+        continue;
+      }
+      const addresses = [...new Set([...this.#reported, ...this.endpoints, ...route.addresses])];
       this.turn = (this.turn + 1) % addresses.length;
       const dialed = await this.#dial(addresses[this.turn]);
       if (dialed instanceof Connection) return this.#use(dialed);
+      if (dialed === OTHER_SHARD) {
+        // Most endpoints of a large set are those of other shards, so one pause serves a whole round.
+        if (this.turn === 0) await this.clock.sleep(this.pauses.next(), this.closing.signal);
+        continue;
+      }
       rejection = dialed ?? rejection;
       if (rejection) {
         // Every address is tried first: the access file of one node may lag behind.
@@ -318,11 +358,19 @@ export class Cluster {
     rejecting.abort(error);
   }
 
-  /**
-   * @param {string} address @param {string | null} accessKey
-   * @returns {Promise<Connection | Unauthenticated | undefined>}
-   */
-  async #dial(address, accessKey = this.credential.key) {
+  /** A connection only for the map in its HELLO. @type {import("./routes.js").Dial} */
+  #probe = async (address, clusterId) => {
+    const connection = this.#openTo(address);
+    if (connection instanceof Error) return undefined;
+    const how = { clusterId, accessKey: this.credential.key, name: this.name, ms: ANSWER_MS };
+    return await connection.hello(how).then(
+      () => connection,
+      () => undefined,
+    );
+  };
+
+  /** @param {string} address @returns {Connection | Error} */
+  #openTo(address) {
     const listener = {
       onEvent: this.onEvent,
       onLeader: (/** @type {number} */ leaderId, /** @type {Connection} */ from) =>
@@ -339,17 +387,34 @@ export class Cluster {
       connection = new Connection(address, this.clock, listener, (to) => this.dialer.connect(to));
     } catch (error) {
       // The caller's own `connect` threw. Nobody waits here who could catch it: the process would end.
-      this.trouble = `${address}: ${/** @type {Error} */ (error).message}`;
-      return undefined;
+      return /** @type {Error} */ (error);
     }
     this.open.add(connection);
+    return connection;
+  }
+
+  /**
+   * @param {string} address @param {string | null} accessKey
+   * @returns {Promise<Connection | Unauthenticated | typeof OTHER_SHARD | undefined>}
+   */
+  async #dial(address, accessKey = this.credential.key) {
+    const connection = this.#openTo(address);
+    if (connection instanceof Error) {
+      this.trouble = `${address}: ${connection.message}`;
+      return undefined;
+    }
     try {
-      const { pinned, name } = this;
-      await connection.hello({ clusterId: pinned.clusterId, accessKey, name, ms: ANSWER_MS });
+      const { route, name } = this;
+      await connection.hello({ clusterId: route.clusterId, accessKey, name, ms: ANSWER_MS });
       this.credential.accepted(accessKey, connection.lifetime);
-      return this.closed ? undefined : connection;
+      if (!this.routes.admit(route, connection)) connection.close("it is of another cluster");
+      return this.closed || connection.closed ? undefined : connection;
     } catch (error) {
       if (!(error instanceof RaftlockError)) throw error;
+      if (connection.foreign && this.routes.isSharded) {
+        this.trouble ||= error.message;
+        return OTHER_SHARD;
+      }
       this.trouble = error.message;
       if (!(error instanceof Unauthenticated) || this.credential.rejected(accessKey))
         return undefined;
@@ -360,7 +425,6 @@ export class Cluster {
 
   /** @param {Connection} connection */
   #use(connection) {
-    this.pinned.clusterId ??= connection.clusterId;
     this.nodes = new Map(connection.nodes);
     const before = this.current;
     this.current = connection;

@@ -34,6 +34,10 @@ export class Connection {
     this.clusterId = "";
     /** @type {[number, string][]} */
     this.nodes = [];
+    /** Of a sharded cluster. @type {import("../wire/frames.js").ShardMap | undefined} */
+    this.set = undefined;
+    /** The node refused HELLO because it belongs to another cluster. */
+    this.foreign = false;
     this.requestsMax = Limits.REQUESTS_PER_CONNECTION_MAX;
     this.slotsMax = Limits.SLOTS_MAX;
     /** How long the node will accept the token of its HELLO, in milliseconds. */
@@ -73,11 +77,13 @@ export class Connection {
       this.nodeId = answer.node_id;
       this.clusterId = answer.cluster_id;
       this.nodes = answer.nodes;
+      this.set = answer.set;
       this.requestsMax = answer.bounds?.requests_max ?? this.requestsMax;
       this.slotsMax = answer.bounds?.slots_max ?? this.slotsMax;
       this.lifetime = answer.bounds?.token_expires_in_ms ?? this.lifetime;
       return;
     }
+    this.foreign = answer?.status === Status.BAD_REQUEST && answer.field === "cluster_id";
     if (answer?.status === Status.UNSUPPORTED_VERSION) {
       this.close(
         `the node supports protocol versions ${answer.version_min} to ${answer.version_max}, but this client uses ${VERSION}`,

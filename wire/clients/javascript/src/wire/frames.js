@@ -12,12 +12,16 @@ import {
   ITEM_FIELDS,
   Limits,
   OPTIONAL_FIELDS,
+  ROUTE_FIELDS,
+  SET_FIELDS,
   STEP_FIELDS,
 } from "./protocol.js";
 
 /**
  * @typedef {{status: number, final: boolean, [field: string]: any}} Answer
  * @typedef {{code: number, [field: string]: any}} ServerEvent
+ * @typedef {{cluster_id: string, generation: number, addresses: string[]}} ShardRoute
+ * @typedef {{set_id: string, shard: number, routes: ShardRoute[]}} ShardMap
  */
 
 /** One for all requests, because each has a buffer of its own. */
@@ -154,6 +158,9 @@ const NESTED = new Map(
     infos: each(namedInfo, "infos"),
     items: each(namedItem, "items"),
     nodes: each((node) => listed(node, "a node"), "nodes"),
+    set: namedSet,
+    routes: each(one(ROUTE_FIELDS, "a shard"), "routes"),
+    addresses: each(String, "addresses"),
     forcing: namedForcing,
     forcings: each(namedForcing, "forcings"),
     cycle: each(one(STEP_FIELDS, "a step"), "cycle"),
@@ -200,6 +207,14 @@ export function namedAnswer(op, message) {
     final,
     ...named(answerFields(op, status), fields, `a response to request ${op}`),
   };
+}
+
+/** @param {any[]} values */
+function namedSet(values) {
+  const set = named(SET_FIELDS, values, "a set");
+  if (!Number.isInteger(set.shard) || !set.routes[set.shard] || set.routes.length > Limits.SHARDS_MAX)
+    throw new ProtocolError(`malformed set: shard ${set.shard} of ${set.routes.length}`);
+  return set;
 }
 
 /** @param {any[]} item @returns {{status: number, [field: string]: any}} */

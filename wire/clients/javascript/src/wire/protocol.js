@@ -128,6 +128,7 @@ export const Limits = Object.freeze({
   SETTING_SIZE_MAX: 64,
   SLOTS_MAX: 4_096,
   CLAIMS_MAX: 64,
+  SHARDS_MAX: 64,
   CLAIM_LIMIT_MAX: 1_000_000_000,
   REQUESTS_PER_CONNECTION_MAX: 8_192,
 });
@@ -169,6 +170,7 @@ export const OPTIONAL_FIELDS = new Set([
   "names",
   "offer",
   "rate_max",
+  "set",
 ]);
 
 /**
@@ -178,7 +180,7 @@ export const OPTIONAL_FIELDS = new Set([
  */
 const ANSWERS = {
   [Op.HELLO]: {
-    [OK]: ["version", "cluster_id", "node_id", "nodes", "bounds"],
+    [OK]: ["version", "cluster_id", "node_id", "nodes", "bounds", "set"],
     [UNSUPPORTED_VERSION]: ["version_min", "version_max"],
   },
   [Op.OPEN_SESSION]: { [OK]: ["session", "ttl_ms", "count"], ...QUOTA },
@@ -270,6 +272,10 @@ export const INFO_FIELDS = [
   "names",
   "offer",
 ];
+
+/** The elements of the set in the answer to HELLO, and of each of its shards. */
+export const SET_FIELDS = ["set_id", "shard", "routes"];
+export const ROUTE_FIELDS = ["cluster_id", "generation", "addresses"];
 
 /** The elements of a forcing: who force-released a grant, and why. */
 export const FORCING_FIELDS = ["token", "owner", "principal", "address", "reason", "wall_us"];

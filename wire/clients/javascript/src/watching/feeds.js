@@ -1,28 +1,25 @@
 /**
- * A client's watches ("Watching" in wire/PROTOCOL.md). They share a connection that is not that of
- * its locks, so that a flood of changes cannot delay a renewal.
+ * A client's watches on one shard. They share a connection that is not that of its locks, so that a
+ * flood of changes cannot delay a renewal.
  */
 
-import { ChangeReader, parseCursor } from "./changes.js";
-import { Backoff } from "./clock.js";
-import { BadRequest, ClientClosed, Forbidden, Unavailable } from "./errors.js";
-import { shareSignal } from "./options.js";
-import { Event, isTooNew, Op, Status } from "./wire/protocol.js";
-import { refusalOf } from "./queries.js";
-import { quotaError } from "./quotas.js";
-import { checkRequest, resource } from "./wire/requests.js";
+import { Backoff } from "../clock.js";
+import { Forbidden, Unavailable } from "../errors.js";
+import { Event, isTooNew, Op, Status } from "../wire/protocol.js";
+import { refusalOf } from "../queries.js";
+import { quotaError } from "../quotas.js";
 
 /** A node sends each watch an event every 5 s. After this long without any, it is presumed dead. */
 const SILENCE_MS = 12_000;
 
 /**
- * @typedef {import("./net/cluster.js").Cluster} Cluster
- * @typedef {import("./net/connection.js").Connection} Connection
- * @typedef {import("./wire/frames.js").ServerEvent} ServerEvent
+ * @typedef {import("../net/cluster.js").Cluster} Cluster
+ * @typedef {import("../net/connection.js").Connection} Connection
+ * @typedef {import("../wire/frames.js").ServerEvent} ServerEvent
  */
 
 /** One WATCH on one connection, and its events that have not been read. */
-class Feed {
+export class Feed {
   /** At most one has changes, because the node waits for its acknowledgement. @type {ServerEvent[]} */
   events = [];
   /** @type {Connection | undefined} */
@@ -48,13 +45,14 @@ class Feed {
   }
 
   /**
-   * The next WATCHED event, or undefined if the watch must resume elsewhere or a signal has aborted.
+   * The next WATCHED event, or undefined if the watch must resume elsewhere or is over.
    *
-   * @param {AbortSignal[]} signals
+   * @param {AbortSignal} stopping
    * @throws {Forbidden}
    */
-  async next(signals) {
+  async next(stopping) {
     const { cluster } = this;
+    const signals = [stopping, cluster.closing.signal];
     const connection = /** @type {Connection} */ (this.connection);
     while (!signals.some((signal) => signal.aborted)) {
       const event = this.events.shift();
@@ -77,7 +75,7 @@ class Feed {
   }
 }
 
-export class Watches {
+export class Feeds {
   /** Exists only while there are watches. @type {Cluster | undefined} */
   cluster;
   /** @type {Map<number, Feed>} */
@@ -85,69 +83,34 @@ export class Watches {
   #running = 0;
   #lastNumber = 0;
 
-  /** @param {import("./client.js").Client} client */
-  constructor(client) {
-    this.client = client;
+  /** @param {Cluster} main the shard's connection for locks */
+  constructor(main) {
+    this.main = main;
   }
 
-  /**
-   * @param {import("./client.js").WatchOptions & {name?: string}} options
-   * @returns {AsyncGenerator<import("./changes.js").Change, void, void>}
-   */
-  async *watch({ name, prefix, cursor = null, signal }) {
-    if ((name === undefined) === (prefix === undefined))
-      throw new BadRequest("prefix", 'pass either a name or a prefix; "" matches all names');
-    if (name !== undefined) resource(name, "name");
-    const target = [name === undefined, name ?? prefix];
-    checkRequest([Op.WATCH, 1, 1, ...target, null], { name: "prefix" });
-    const reader = new ChangeReader(cursor === null ? null : parseCursor(cursor));
-    shareSignal(signal);
-    signal?.throwIfAborted();
-    if (this.client.closed) throw new ClientClosed("the client is closed");
-
-    const cluster = this.#join();
-    const signals = signal ? [cluster.closing.signal, signal] : [cluster.closing.signal];
-    const stopped = () => signals.some((each) => each.aborted);
-    try {
-      let until = cluster.clock.now() + this.client.timeout;
-      while (!stopped()) {
-        const feed = await this.#open(cluster, [...target, reader.resume()], until, signals);
-        if (!feed) break;
-        until = Number.POSITIVE_INFINITY;
-        try {
-          for (let event; (event = await feed.next(signals));) {
-            for (const change of reader.read(event, feed.connection?.clusterId ?? "")) {
-              if (stopped()) break;
-              yield change;
-            }
-            if (event.changes.length > 0) feed.acknowledge(true);
-          }
-        } finally {
-          this.#forget(feed);
-        }
-      }
-      signal?.throwIfAborted();
-    } finally {
-      if ((this.#running -= 1) === 0) this.close();
-    }
-  }
-
-  #join() {
+  /** Keep the connection for one more watch, until it leaves. */
+  join() {
     this.#running += 1;
-    this.cluster ??= this.client.cluster.another({
+    this.cluster ??= this.main.another({
       onEvent: (event) => this.feeds.get(event.watch)?.add(event),
       onChange: () => this.feeds.forEach((feed) => feed.wake()),
     });
     return this.cluster;
   }
 
+  leave() {
+    if ((this.#running -= 1) === 0) this.close();
+  }
+
   /**
    * Ask one node after another until one serves the watch.
    *
-   * @param {Cluster} cluster @param {unknown[]} fields @param {number} until @param {AbortSignal[]} signals
-   * @returns {Promise<Feed | undefined>} undefined if a signal has aborted
+   * @param {unknown[]} fields @param {number} until @param {AbortSignal} stopping
+   * @returns {Promise<Feed | undefined>} undefined if it was stopped, or the connection is closed
    */
-  async #open(cluster, fields, until, signals) {
+  async open(fields, until, stopping) {
+    const cluster = /** @type {Cluster} */ (this.cluster);
+    const signals = [stopping, cluster.closing.signal];
     const { clock, rejected } = cluster;
     const pauses = new Backoff(cluster.random);
     const how = { until, signals: [...signals, rejected] };
@@ -159,7 +122,7 @@ export class Watches {
       feed.connection = connection;
       feed.heardAt = clock.now();
       if (answer?.status === Status.OK) return feed;
-      this.#forget(feed);
+      this.forget(feed);
       const refusal = refusalOf(answer);
       // Another node may be newer, or have room.
       if (refusal && connection && (isTooNew(answer) || answer?.quota === "watches"))
@@ -172,13 +135,13 @@ export class Watches {
       if (clock.now() >= until)
         throw (
           quotaError(answer, "cannot open a watch") ??
-          new Unavailable(`cannot open a watch: ${cluster.trouble || "no response"}`)
+          new Unavailable(`cannot open a watch: ${cluster.why(answer)}`)
         );
     }
   }
 
   /** @param {Feed} feed */
-  #forget(feed) {
+  forget(feed) {
     this.feeds.delete(feed.number);
     feed.acknowledge(false);
   }
