@@ -11,8 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from raftlock.admin.bootstrap import bootstrap
 from raftlock.client import Client
 from tests.e2e.conftest import Cluster
+from tests.e2e.shard_set import ShardSet
+from tests.e2e.test_shards import called
 from tests.e2e.test_tls import Secured
 from tests.tools import unavailable
 
@@ -95,6 +98,50 @@ def test_the_javascript_client_works_on_real_nodes(installed: Path, cluster: Clu
         if line.startswith(("# fail", "# skipped"))
     )
     assert counts == {"fail": "0", "skipped": "0"}
+
+
+def replace_with_an_empty_cluster(shards: ShardSet, number: int) -> None:
+    """Give a shard's place to a new node at other addresses, without the usual wait."""
+    lost = shards.shards[number]
+    old_id = lost.status(1).cluster_id
+    lost.kill(1)
+    lost.ids = (2,)
+    lost.start(2)
+    new_id = bootstrap({2: lost.peer(2)}, wait_s=60)
+    with called(shards.shards[0]) as caller:
+        assert caller.ask(60, number, old_id, new_id, "test")[1] == 0
+    shards.wait_until_joined()
+    with called(lost, 2) as caller:
+        assert caller.ask(23, 0, "test")[1] == 0
+
+
+def test_it_routes_between_real_shards(installed: Path, tmp_path: Path) -> None:
+    """The script asks for each fault on a line of its output, and waits until it has happened."""
+    shards = ShardSet(tmp_path)
+    steps = {
+        "kill 0": lambda: shards.shards[0].kill(1),
+        "start 0": lambda: shards.shards[0].start(1),
+        "replace 1": lambda: replace_with_an_empty_cluster(shards, 1),
+        "done": lambda: None,
+    }
+    try:
+        shards.start_all()
+        with subprocess.Popen(
+            ["timeout", str(RUN_S_MAX), "node", "test/live-shards.js"],
+            cwd=installed,
+            env={**os.environ, "RAFTLOCK_ENDPOINTS": shards.endpoints[0]},
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        ) as script:  # fmt: skip
+            for step, act in steps.items():
+                if script.stdout.readline() != f"{step}\n":
+                    break
+                act()
+                print(file=script.stdin, flush=True)
+            _, said = script.communicate()
+    finally:
+        shards.stop_all()
+
+    assert (script.returncode, said, step) == (0, "", "done")
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)

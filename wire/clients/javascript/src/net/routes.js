@@ -95,7 +95,8 @@ export class Routes {
       const known = this.all[number];
       if (!forms && generation < known.generation) continue;
       if (clusterId === known.clusterId) Object.assign(known, { generation, addresses });
-      else if (forms || generation > known.generation) {
+      // Of two replacements in one generation, the shards settle on the greater ID.
+      else if (forms || generation > known.generation || clusterId > (known.clusterId ?? "")) {
         this.all[number] = { number, clusterId, generation, addresses };
         this.#onReplaced(known);
       }
