@@ -324,7 +324,7 @@ test(
     const start = [(await watch.next()).value.kind, (await watch.next()).value.kind];
     const { pid, address } = await leader();
     // The watch must be on the node that dies, and the leader may have changed since it opened.
-    const { cluster } = observer.watches;
+    const { cluster } = observer.router.first.feeds;
     const pending = watch.next();
     while (cluster.current?.address !== address) {
       cluster.current?.close("not the leader");

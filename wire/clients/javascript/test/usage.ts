@@ -91,4 +91,9 @@ lock.token = 1;
 // @ts-expect-error: the lease is internal.
 lock.lease;
 // @ts-expect-error: the connection is internal.
-client.cluster;
+client.router;
+
+const { shards } = await client.shards();
+const confined: Client = client.shard(shardOf("a", shards.length));
+// @ts-expect-error: a shard has a number.
+confined.shard(shards[0]?.clusterId);
