@@ -1,7 +1,7 @@
 // Compiled by `npm run check` against types/, as a user's program would be. It is never run.
 
 import { readFileSync } from "node:fs";
-import { Client, Deadlock, LockLost, NotAcquired, RaftlockError } from "raftlock-client";
+import { Client, Deadlock, LockLost, NotAcquired, RaftlockError, shardOf } from "raftlock-client";
 import type { AcquireOptions, Change, ClientOptions, Description, Leader, Lock, LockInfo, Term } from "raftlock-client";
 
 /** True only if A and B are the same type, so `any` does not pass. */

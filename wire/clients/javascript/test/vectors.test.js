@@ -7,6 +7,7 @@ import { encode } from "@msgpack/msgpack";
 import { decode } from "../src/wire/decode.js";
 import { BadRequest, ProtocolError } from "../src/errors.js";
 import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "../src/wire/frames.js";
+import { placementKey, shardOf } from "../src/placement.js";
 import { EVENT_FIELDS, Limits } from "../src/wire/protocol.js";
 import { checkRequest } from "../src/wire/requests.js";
 
@@ -127,6 +128,17 @@ for (const vector of load("invalid")) {
     });
   }
 }
+
+test("placement: each name has its key, and its shard for each count", () => {
+  const vectors = load("placement");
+  const found = vectors.map(({ name, shards }) => ({
+    name,
+    key: placementKey(name),
+    shards: Object.fromEntries(Object.keys(shards).map((count) => [count, shardOf(name, +count)])),
+  }));
+
+  assert.deepEqual(found, vectors);
+});
 
 test("session: the session in bytes, frame by frame", () => {
   for (const vector of load("session")) {

@@ -77,7 +77,7 @@ export class Connection {
       this.nodeId = answer.node_id;
       this.clusterId = answer.cluster_id;
       this.nodes = answer.nodes;
-      this.set = answer.set;
+      this.set = answer.shards;
       this.requestsMax = answer.bounds?.requests_max ?? this.requestsMax;
       this.slotsMax = answer.bounds?.slots_max ?? this.slotsMax;
       this.lifetime = answer.bounds?.token_expires_in_ms ?? this.lifetime;

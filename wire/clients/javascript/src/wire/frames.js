@@ -158,7 +158,7 @@ const NESTED = new Map(
     infos: each(namedInfo, "infos"),
     items: each(namedItem, "items"),
     nodes: each((node) => listed(node, "a node"), "nodes"),
-    set: namedSet,
+    shards: namedSet,
     routes: each(one(ROUTE_FIELDS, "a shard"), "routes"),
     addresses: each(String, "addresses"),
     forcing: namedForcing,

@@ -41,6 +41,7 @@ export const Op = Object.freeze({
   TRANSFER_LEADER: 29,
   IDENTIFY_NODE: 30,
   BACKUP: 31,
+  REPLACE_SHARD: 60,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -170,7 +171,7 @@ export const OPTIONAL_FIELDS = new Set([
   "names",
   "offer",
   "rate_max",
-  "set",
+  "shards",
 ]);
 
 /**
@@ -180,7 +181,7 @@ export const OPTIONAL_FIELDS = new Set([
  */
 const ANSWERS = {
   [Op.HELLO]: {
-    [OK]: ["version", "cluster_id", "node_id", "nodes", "bounds", "set"],
+    [OK]: ["version", "cluster_id", "node_id", "nodes", "bounds", "shards"],
     [UNSUPPORTED_VERSION]: ["version_min", "version_max"],
   },
   [Op.OPEN_SESSION]: { [OK]: ["session", "ttl_ms", "count"], ...QUOTA },
@@ -220,6 +221,7 @@ const ANSWERS = {
   [Op.TRANSFER_LEADER]: { [OK]: ["node_id"], [REFUSED]: ["cause", "why"] },
   [Op.SHORTEN_RECOVERY_WAIT]: { [OK]: ["refuses_ms"], [REFUSED]: ["cause", "why"] },
   [Op.CHANGE_SETTING]: { [OK]: [], [REFUSED]: ["cause", "why"] },
+  [Op.REPLACE_SHARD]: { [OK]: [], [REFUSED]: ["cause", "why"] },
   [Op.ACQUIRE_CLAIMS]: { ...ACQUIRED, [HELD]: [...ACQUIRED[HELD], "resource"] },
   [Op.CHANGE_METADATA]: {
     [OK]: ["serial"],

@@ -283,6 +283,12 @@ const TABLES = {
     ["remaining_ms", int(0, Limits.TTL_MS_MAX)],
     ["reason", reason],
   ],
+  [Op.REPLACE_SHARD]: [
+    ["shard", int(0, Limits.SHARDS_MAX - 1)],
+    ["old_cluster_id", text(1, Limits.CLUSTER_ID_SIZE_MAX)],
+    ["new_cluster_id", text(1, Limits.CLUSTER_ID_SIZE_MAX)],
+    ["reason", reason],
+  ],
   [Op.ACQUIRE_CLAIMS]: [...KEY, ["claims", checkClaims], ...TERMS, ["holding", holding]],
   [Op.CHANGE_METADATA]: [
     ["resource", resource],
