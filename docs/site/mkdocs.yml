@@ -78,6 +78,7 @@ nav:
       - Testing your code: testing-your-code.md
   - Run a cluster:
       - Operations: operations.md
+      - Many clients: clients.md
       - Load balancers: load-balancers.md
       - Backups and recovery: backups.md
       - Kubernetes: kubernetes.md

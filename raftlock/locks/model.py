@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from raftlock.locks.versions import FEW_SESSIONS_MAX
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState
 from raftlock_wire.requests import Claim
@@ -150,7 +151,7 @@ class Settings(NamedTuple):
 
     logged_renewal_ttl_ms: int = limits.LOGGED_RENEWAL_TTL_MS_DEFAULT
     waiters_per_resource_max: int = limits.WAITERS_PER_RESOURCE_MAX
-    sessions_max: int = limits.SESSIONS_MAX
+    sessions_max: int = FEW_SESSIONS_MAX
     slots_max: int = limits.SLOTS_MAX
     audit_full: str = ""
     """What happens at the audit's size limit. Empty: what was chosen at bootstrap."""

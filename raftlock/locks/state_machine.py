@@ -17,9 +17,17 @@ from raftlock.locks.snapshot.dirty import Changes, tracked
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.locks.snapshot.writer import IncrementStream, SnapshotStream
 from raftlock.locks.state import State
-from raftlock.locks.versions import KNOWN, OWNERS_SINCE, UnknownCommand, UnknownVersion
+from raftlock.locks.versions import (
+    FEW_SESSIONS_MAX,
+    KNOWN,
+    MANY_SESSIONS_SINCE,
+    OWNERS_SINCE,
+    UnknownCommand,
+    UnknownVersion,
+)
 from raftlock_wire.answers import Granted, Released
 from raftlock_wire.invariant import check
+from raftlock_wire.limits import SESSIONS_MAX
 from raftlock_wire.requests import Genesis, Request
 
 type Group = Sequence[Any]
@@ -92,8 +100,15 @@ class LockTable(State):
         if self.version < OWNERS_SINCE:
             applied.owners.clear()
         if self.next_version != self.version:
-            self.set_version(self.next_version)
+            self._upgrade(self.next_version)
         return applied
+
+    def _upgrade(self, version: int) -> None:
+        """Move to a later version, and to its defaults."""
+        lifts = self.version < MANY_SESSIONS_SINCE <= version
+        self.set_version(version)
+        if lifts and self.settings.sessions_max == FEW_SESSIONS_MAX:
+            self.configure(self.settings._replace(sessions_max=SESSIONS_MAX))
 
     def _unknown(self, what: str) -> UnknownCommand:
         return UnknownCommand(f"{what} is not defined in state machine version {self.version}")

@@ -25,6 +25,9 @@ KEYS_SINCE = 9
 """The key space for etcd's clients."""
 SHARDS_SINCE = 10
 """A cluster may be one shard of a set."""
+MANY_SESSIONS_SINCE = 10
+"""`sessions_max` may exceed FEW_SESSIONS_MAX, and is raised if it was left at that."""
+FEW_SESSIONS_MAX = 1_000_000
 
 
 class UnknownCommand(Exception):

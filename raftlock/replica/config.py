@@ -35,6 +35,7 @@ class ReplicaConfig:
     """Whether `peers` lists this node alone, so that it would form a new cluster on an empty disk."""
     memory_size: int = 0
     """Bytes of memory that this process may use, or 0 if unknown."""
+    watches_max: int = limits.WATCHES_MAX
     pid: int = 0
     leader_preference: str = "neutral"
     trace: bool = False

@@ -16,6 +16,7 @@ timeout:
    `KeyWatches`), and the answers to clients.
 """
 
+from collections import deque
 from collections.abc import Callable
 from typing import Any
 
@@ -203,6 +204,8 @@ class Replica:
         that the peer is still alive.
         """
         self._link_made = False
+        self._revoked: deque[int] = deque()
+        """Connections whose key the access file no longer lists, and that are yet to be closed."""
         self._completions = Completions(
             raft=raft,
             log_writer=self.log_writer,
@@ -295,13 +298,14 @@ class Replica:
 
         Return True if more remain to be closed, in which case the caller must call again.
         """
-        revoked = self.clients.allow(access)
-        self.admission.quotas.configure(access.quotas)
-        self.watches.rights_changed()
-        self.key_watches.rights_changed()
-        for origin in revoked[:CLOSED_AT_ONCE]:
-            self.admission.close(origin, "refused", UNKNOWN_KEY, "access_key")
-        return len(revoked) > CLOSED_AT_ONCE
+        if access is not self.clients.access or not self._revoked:
+            self._revoked = deque(origin.conn_id for origin in self.clients.allow(access))
+            self.admission.quotas.configure(access.quotas)
+            self.watches.rights_changed()
+            self.key_watches.rights_changed()
+        for _ in range(min(CLOSED_AT_ONCE, len(self._revoked))):
+            self.close_client(self._revoked.popleft(), "refused", UNKNOWN_KEY, "access_key")
+        return bool(self._revoked)
 
     def close_client(self, conn_id: int, code: str, text: str, reason: str) -> None:
         """Say goodbye to a client, and drop its queued frames. `reason` is counted and logged."""
@@ -615,6 +619,7 @@ class Replica:
     def _stepped_down(self) -> None:
         self.members.end()
         self.applier.deferred_free.add(self.leadership.leases.parts())
+        self.applier.deferred_free.add(self.leadership.routes.parts())
         self.leadership.end(self.proposer.end())
         self.admission.stepped_down()
         self._round_confirmed = 0

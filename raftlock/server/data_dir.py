@@ -232,6 +232,7 @@ class DataDir:
                 else None,
                 is_only_peer=config.peer_list.keys() == {self.node_id},
                 memory_size=memory_size,
+                watches_max=config.connection_limits(memory_size).watches,
                 pid=os.getpid(),
                 trace=config.log_level == "debug",
             ),

@@ -16,6 +16,7 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.variables import unread
 from raftlock.server.data_dir import DataDir, halt, open_store, replace_advice
 from raftlock.server.node import Node
+from raftlock.server.runtime.memory import memory_limit
 from raftlock.server.runtime.rlimit import raise_file_limit
 from raftlock.storage import Damaged, OsDisk, StorageError
 from raftlock.telemetry import logs
@@ -40,7 +41,8 @@ def serve(config: ServerConfig) -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     # Loading creates no cyclic garbage, and scanning the growing table repeatedly would double the startup time.
     gc.disable()
-    raise_file_limit(tls=bool(config.tls_cert))
+    most = config.connection_limits(memory_limit())
+    raise_file_limit(most.clients + most.http, tls=bool(config.tls_cert))
     # By default the resolver waits 5 s per attempt, so a peer link would stay down that long after a DNS server has
     # come back. The variable is read at the first lookup.
     os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:2")

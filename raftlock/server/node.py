@@ -78,7 +78,11 @@ class Node:
         self._connections: dict[int, ClientPort] = {}
         # IDs start at random, so that a late answer for a connection of an earlier process matches none of ours.
         self._next_conn_id = self._rng.randrange(1, 1 << 50)
-        self.descriptors = Descriptors(files=file_limit(), tls=bool(config.tls_cert))
+        self.descriptors = Descriptors(
+            files=file_limit(),
+            tls=bool(config.tls_cert),
+            most=config.connection_limits(memory_limit()),
+        )
         self.log_throttle = LogThrottle()
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)

@@ -75,6 +75,7 @@ def node_samples(node: MeteredNode) -> Samples:
         (name,): int(failed) for name, failed in node.reloader.failed.items()
     }
     found["raftlock_client_connections_open"] = {_ONE: node.connection_count}
+    found["raftlock_client_connections_max"] = {_ONE: node.descriptors.clients_max}
     if node.replica is not None:
         _consensus(found, node, node.replica)
         _table(found, node.replica)

@@ -145,6 +145,7 @@ METRICS = (
     Metric("raftlock_jwks_failed", _G, "1 while an issuer's JWKS cannot be loaded; its last good keys stay in use.", ("issuer",)),
     Metric("raftlock_jwts_accepted_total", _C, "Connections accepted with a JWT, which was `verified` or found `cached`.", ("how",)),
     Metric("raftlock_client_connections_open", _G, "Open client connections, plus HTTP requests in progress."),
+    Metric("raftlock_client_connections_max", _G, "The limit on client connections: `connections_max`, or what the open file limit leaves."),
     Metric("raftlock_client_connections_total", _C, "Incoming client connections, accepted or refused at the handshake.", ("outcome",)),
     Metric("raftlock_client_connections_refused_total", _C, "Client connections refused or dropped.", ("reason",)),
     Metric("raftlock_peer_connections_refused_total", _C, "Peer connections refused or dropped.", ("reason",)),
@@ -172,7 +173,7 @@ _UNREAD = "the other side stopped reading"
 _HALF_OPEN = "half-open connection: no reply to TCP probes for {} s"
 
 CLIENT_REASONS = {
-    "limit": "the open file limit was reached",
+    "limit": "`connections_max` or the open file limit was reached",
     "no_cluster": "the node is not bootstrapped",
     "proxy_header": _PROXY_HEADER,
     "stopping": "the node is shutting down",
@@ -221,7 +222,7 @@ PEER_REASONS = {
 }
 """The same for peer connections, incoming and outgoing."""
 HTTP_REASONS = {
-    "limit": "4,096 connections or the open file limit; the one longest without a complete request is closed, else the new one",
+    "limit": "`http_connections_max` or the open file limit; the one longest without a complete request is closed, else the new one",
     "proxy_header": _PROXY_HEADER,
     "tls": _TLS,
     "slow": "the request headers took more than 10 s",

@@ -1,17 +1,17 @@
 """What callers of HTTP do wrong."""
 
+import asyncio
 import contextlib
 import json
-import resource as rlimits
 import socket
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from tests.e2e.conftest import Cluster
 from tests.e2e.raw import RawClient
@@ -100,34 +100,37 @@ def test_headers_that_never_end_are_cut_off(steady: Cluster) -> None:
     assert serves(steady.endpoint(1)) == SERVED
 
 
-@pytest.mark.slow
-def test_http_connections_are_bounded(steady: Cluster) -> None:
-    """Beyond 4,096 an idle connection is closed for each new one: a scrape and clients of the protocol are served."""
-    soft, hard = rlimits.getrlimit(rlimits.RLIMIT_NOFILE)
-    if hard != rlimits.RLIM_INFINITY and hard < 5_500:
-        pytest.skip(f"the hard limit of open files is {hard}: 4,096 connections need 5,500")
-    rlimits.setrlimit(rlimits.RLIMIT_NOFILE, (max(soft, 5_500), hard))
-    host, _, port = http_endpoint(steady, 3).rpartition(":")
+def test_connections_are_bounded_by_their_settings(tmp_path: Path) -> None:
+    """Beyond its limit HTTP closes an idle connection for each new one, and the client port serves on."""
+    cluster = Cluster(tmp_path)
+    cluster.ids = (1,)
+    cluster.environment[1] = {
+        "RAFTLOCK_HTTP_CONNECTIONS_MAX": "256",
+        "RAFTLOCK_CONNECTIONS_MAX": "50",
+    }
+    host, _, port = http_endpoint(cluster, 1).rpartition(":")
     callers: list[socket.socket] = []
     try:
-        with grows(steady.http(3), 'raftlock_http_connections_refused_total{reason="limit"}'):
-            for _ in range(limits.HTTP_CONNECTIONS_MAX + 50):
+        cluster.start_all()
+        asyncio.run(cluster.leader())
+        with grows(cluster.http(1), 'raftlock_http_connections_refused_total{reason="limit"}'):
+            for _ in range(256 + 50):
                 caller = socket.create_connection((host, int(port)), timeout=60)
                 callers.append(caller)
-                # One that was answered may idle for a minute; a silent one only for ten seconds. Nobody waits for the
-                # answers: a slow machine would still be at it when the first minute is over.
+                # One that was answered may idle for a minute; a silent one only for ten seconds.
                 with contextlib.suppress(OSError):
                     caller.sendall(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n")
             # The first one has been idle for longest.
             with contextlib.suppress(ConnectionResetError):
                 while callers[0].recv(4_096):
                     pass
-            served = serves(steady.endpoint(3))
-            still_open = scrape(steady.http(3))["raftlock_http_connections"]
+            served = serves(cluster.endpoint(1))
+            metrics = scrape(cluster.http(1))
     finally:
         for caller in callers:
             caller.close()
-        rlimits.setrlimit(rlimits.RLIMIT_NOFILE, (soft, hard))
+        cluster.stop_all()
 
     assert served == SERVED
-    assert still_open <= limits.HTTP_CONNECTIONS_MAX
+    assert metrics["raftlock_http_connections"] <= 256
+    assert metrics["raftlock_client_connections_max"] == 50

@@ -222,11 +222,11 @@ def test_a_setting_holds_on_all_nodes_and_is_on_record(cluster: Cluster) -> None
     wrong = first("settings", "set", "sessions_max", "many", "--reason", "why not")
     records = first("audit", "query", "--operation", "change_setting")[1]
 
-    assert said[:2] == (0, "sessions_max is now 999999 (was 1000000)\n")
+    assert said[:2] == (0, "sessions_max is now 999999 (was 1000000000)\n")
     assert after == {**before, "sessions_max": 999_999}
     assert (wrong[0], wrong[2]) == (
         2,
-        "raftlock: sessions_max: many is not a number from 1 to 1000000\n",
+        "raftlock: sessions_max: many is not a number from 1 to 1000000000\n",
     )
     assert "sessions_max = 999999; INC-4711" in records
 

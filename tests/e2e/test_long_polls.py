@@ -14,7 +14,6 @@ import httpx
 import pytest
 
 from raftlock.admin.bootstrap import bootstrap
-from raftlock_wire import limits
 from tests.e2e.conftest import Cluster
 from tests.e2e.node import events, log_of, wait_until
 from tests.e2e.raw import RawClient
@@ -38,6 +37,7 @@ def node_with(files: int, folder: Path) -> Iterator[Cluster]:
     limited = ["sh", "-c", f'ulimit -n {files} && exec "$@"', "sh"]
     cluster = Cluster(folder)
     cluster.ids = (1,)
+    cluster.environment[1]["RAFTLOCK_HTTP_CONNECTIONS_MAX"] = "4096"
     cluster.starter = lambda arguments, *, log, environment: subprocess.Popen(
         [*limited, sys.executable, "-m", "raftlock.cli.main", *arguments],
         stderr=log,
@@ -62,7 +62,7 @@ def refusals(cluster: Cluster, event: str) -> set[object]:
     return {line["reason"] for line in events(log_of(cluster, 1), event)}
 
 
-@pytest.mark.parametrize(("files", "polls"), [(700, 158), (4_096, limits.HTTP_REQUESTS_MAX)])
+@pytest.mark.parametrize(("files", "polls"), [(700, 158), (4_096, 2_048)])
 def test_long_polls_leave_room_for_everybody_else(tmp_path: Path, files: int, polls: int) -> None:
     """At the limit, be it that of requests or of descriptors, only one more long poll is refused, and that is logged."""
     body = json.dumps(WAIT)

@@ -112,7 +112,8 @@ TIMEOUTS_PER_ENTRY_MIN = 100
 
 # Queues
 WAITERS_PER_RESOURCE_MAX = 100_000
-SESSIONS_MAX = 1_000_000
+SESSIONS_MAX = 1_000_000_000
+"""The table's size limit is reached long before."""
 TABLE_SIZE_MIN = 1 << 20
 """The lowest `table_size_max`: a smaller number was probably meant in another unit."""
 REQUESTS_PER_CONNECTION_MAX = 8_192
@@ -187,7 +188,6 @@ FRAME_KEPT_SIZE = 64
 """The overhead that each waiting frame counts, so that tiny frames are bounded too."""
 CLIENT_WAITING_SIZE_MAX = 16 << 10
 """Bytes of one client's waiting frames, beyond which the server stops reading from it."""
-CONNECTIONS_MAX = 20_000
 PEER_CALLERS_MAX = 256
 """Connections on the peer port that have not been identified as members."""
 CLIENT_SEND_BUFFER_SIZE = 64 << 10
@@ -208,7 +208,7 @@ SESSIONS_PER_CONNECTION_MAX = 4_096
 # Watches
 WATCHES_PER_CONNECTION_MAX = 1_024
 WATCHES_MAX = 50_000
-"""On one node."""
+"""On one node. A node that accepts more connections than this allows as many watches."""
 WATCH_CHANGES_MAX = 1_000
 """Changes in one event."""
 WATCH_UNACKNOWLEDGED_SIZE_MAX = 4 << 20
@@ -268,11 +268,6 @@ HTTP_BODY_SIZE_MAX = 256 << 10
 """Room for 64 names of the largest size with every byte written as a JSON escape."""
 HTTP_HEADER_SIZE_MAX = AUTH_SIZE_MAX + 256
 """One header: room for the largest bearer token."""
-HTTP_WATCHES_MAX = 1_024
-"""Open event streams on one node. Each also counts as a request in progress."""
-HTTP_CONNECTIONS_MAX = 4_096
-HTTP_REQUESTS_MAX = 2_048
-"""Requests in progress on one node, including cancellations, at which blocking acquires are refused."""
 HTTP_HEADER_TIMEOUT_S = 10
 """From a request's first byte to its last header, and as long again for its body."""
 HTTP_IDLE_TIMEOUT_S = 60

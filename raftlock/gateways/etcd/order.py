@@ -27,6 +27,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     port: int
     node_fd: int
     """The inherited socket over which `connect` reaches the node."""
+    connections_max: int
     access: str = ""
     """The path of the node's access file, which only the node reads."""
     own_hosts: list[str] = []

@@ -35,6 +35,9 @@ class ConnectionBudget(ConnectionLimit, Protocol):
     http_requests: int
     """Requests in progress. The node counts its in-process connections, and the gateway subtracts the idle ones."""
 
+    http_watches_max: int
+    """The limit on open event streams."""
+
     def http_requests_max(self, priority: Priority) -> int:
         """Return the number of requests in progress at which those of this priority are refused."""
 

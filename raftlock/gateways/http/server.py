@@ -83,7 +83,7 @@ class HttpServer:
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         self._routes = Routes()
         LockHandlers(self._client).add_to(self._routes)
-        WatchHandler(self._client).add_to(self._routes)
+        WatchHandler(self._client, node.descriptors).add_to(self._routes)
         RecordsHandler(self._client, self._oldest_record).add_to(self._routes)
         NodeHandlers(node, exposition).add_to(self._routes)
         self._page = PageHandlers(node, self._client)

@@ -155,8 +155,9 @@ class Admission:
     def peer_lost(self, peer: NodeId) -> None:
         """Forget the connections behind a peer. If it led, answer UNKNOWN to what it was sent."""
         for origin in self._clients.node_lost(peer):
-            self._drop(origin)
-            self._leadership.routes.forget(origin)
+            if origin.waiting_size:
+                self._drop(origin)
+            self._forwarder.closed(origin)
         if peer == self._raft.leader_id:
             self._clients.leader_lost()
 
@@ -168,7 +169,7 @@ class Admission:
     def stepped_down(self) -> None:
         """Let the frames that were held back go to the next leader."""
         # Followers report closed connections to the next leader, so these would stay here forever.
-        self._clients.remote.clear()
+        self._applier.deferred_free.add([self._clients.all_lost()])
         self.inbox.release_held_back()
 
     # The turn
@@ -183,6 +184,8 @@ class Admission:
             self._local.begin_turn(now_us)
             self._drain()
         self.inbox.end_turn(receipt_us)
+        if self._clients.untold:
+            self._clients.tell_routes_lost()
         self.records.turn(self._applier.table.applied_index)
         self._forwarder.turn(self._clients.leader_id, self._clients.retired_numbers)
 
@@ -226,8 +229,10 @@ class Admission:
 
     @property
     def wants_turn(self) -> bool:
-        """Return whether frames wait that did not fit into this turn."""
-        return self.inbox.backlog.count > 0 or self._releasing
+        """Return whether work waits that did not fit into this turn."""
+        if self.inbox.backlog.count or self._releasing:
+            return True
+        return bool(self._clients.untold) or self._forwarder.is_behind
 
     def handled_until_us(self, stamp_us: int) -> int:
         """Return the time up to which all input is handled. Leases expire only up to it (L3)."""

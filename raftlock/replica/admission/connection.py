@@ -42,7 +42,6 @@ class ClientConnection:
         "principal",
         "proxied",
         "rights",
-        "routed",
         "tenant",
         "token",
         "waiting_size",
@@ -79,8 +78,6 @@ class ClientConnection:
         """Whether its hello was accepted."""
         self.attached: set[int] = set()
         """The sessions that it may name. Only the node that serves it knows them (R6)."""
-        self.routed: set[int] = set()
-        """On the leader: the sessions whose events are sent here."""
         self.opening: set[int] = set()
         """The ids of unanswered requests that attach a session if they succeed."""
         self.outstanding: dict[int, None] = {}

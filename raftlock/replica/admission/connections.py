@@ -34,6 +34,9 @@ from raftlock_wire.status import Status
 
 RENUMBERED_FROM = 1 << 52
 """Far above any connection id."""
+TOLD_AT_ONCE = 100
+"""Connections that are sent ROUTES_LOST in one turn. Writing to all of them at once would stall a
+node with many clients just when it is needed for an election."""
 UNKNOWN_KEY = "the API key is not in the access file"
 
 
@@ -55,9 +58,11 @@ class Clients:
         """The last such number, or 0 before the first connection."""
         self.retired_numbers: list[int] = []
         """Retired numbers that the leader has not been told of. It may be the same leader."""
+        self.untold: list[ClientConnection] = []
+        """Local connections that are yet to be sent ROUTES_LOST, the next one last."""
         self.leader_id = NO_NODE
         """The reachable leader, to which requests are forwarded."""
-        self._access: Access | None = None
+        self.access: Access | None = None
         """The access rules, or None if everything is allowed."""
 
     def opened(
@@ -114,6 +119,11 @@ class Clients:
         keys = [key for key in self.remote if key[0] == node]
         return [self.remote.pop(key) for key in keys]
 
+    def all_lost(self) -> dict[tuple[NodeId, int], ClientConnection]:
+        """Forget all connections behind followers, and return them for DeferredFree."""
+        remote, self.remote = self.remote, {}
+        return remote
+
     # Hello and access
 
     def token_decided(self, conn_id: int, verdict: TokenVerdict) -> None:
@@ -141,7 +151,7 @@ class Clients:
         if request.cluster_id not in (None, self._cluster_id):
             problem = f"{request.cluster_id} is not this cluster, which is {self._cluster_id}"
             return bad_request(request.id, "cluster_id", problem)
-        if self._access is not None and not _authenticate(origin, request.auth, self._access):
+        if self.access is not None and not _authenticate(origin, request.auth, self.access):
             status = int(Status.UNAUTHENTICATED)
             why = UNKNOWN_KEY if origin.token is None else origin.token.why
             return Forbidden(id=request.id, status=status, final=False, why=why)
@@ -173,7 +183,7 @@ class Clients:
 
     def allow(self, access: Access) -> list[ClientConnection]:
         """Apply an access file, and return the connections whose key it no longer lists."""
-        self._access = access
+        self.access = access
         revoked = []
         rights: dict[str, Rights] = {}
         for origin in self.local.values():
@@ -219,8 +229,14 @@ class Clients:
             self._outbox.answers(origin, answers)
             self._renumber(origin)
         self._forwarding.clear()
-        for origin in self.local.values():
-            if origin.attached:
+        self.untold = list(reversed(self.local.values()))
+        self.tell_routes_lost()
+
+    def tell_routes_lost(self) -> None:
+        """Send ROUTES_LOST to the next connections. It only hastens their keep-alives, so it may be late."""
+        for _ in range(min(TOLD_AT_ONCE, len(self.untold))):
+            origin = self.untold.pop()
+            if origin.attached and origin.conn_id in self.local:
                 self._outbox.event(origin, RoutesLost())
 
     def _renumber(self, origin: ClientConnection) -> None:

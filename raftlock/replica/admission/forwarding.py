@@ -3,12 +3,17 @@
 A connection's close is always reported after its last request.
 """
 
+from collections import deque
+
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.leadership import Leadership
 from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
+
+FORGOTTEN_AT_ONCE = 4_000
+"""Closed connections and their routes that one turn forgets. A lost follower closes all of its own."""
 
 
 class Forwarder:
@@ -19,8 +24,10 @@ class Forwarder:
         self._leadership = leadership
         self._effects = effects
         self._frames: list[tuple[int, str, str, bytes]] = []
-        self._closed: list[ClientConnection] = []
+        self._closed: deque[ClientConnection] = deque()
         """Closed connections, until their last frame is handled."""
+        self.is_behind = False
+        """Whether the last turn had no room to forget all that it could have."""
         self._unreported: list[int] = []
         """Numbers of closed connections that the leader has not been told of."""
 
@@ -57,11 +64,21 @@ class Forwarder:
     def _forget(self) -> None:
         # Wait for the last frame. A request that followed the close would recreate the
         # connection on the leader, which would then keep it forever.
-        done = [origin for origin in self._closed if not origin.waiting_size]
-        self._closed = [origin for origin in self._closed if origin.waiting_size]
-        for origin in done:
-            self._leadership.routes.forget(origin)
-        self._report([origin.number for origin in done if origin.local])
+        numbers, left, forgotten = [], FORGOTTEN_AT_ONCE, False
+        for _ in range(len(self._closed)):
+            origin = self._closed.popleft()
+            left -= 1
+            if origin.waiting_size:
+                self._closed.append(origin)
+            else:
+                left -= self._leadership.routes.forget(origin)
+                forgotten = True
+                if origin.local:
+                    numbers.append(origin.number)
+            if left <= 0:
+                break
+        self.is_behind = forgotten and left <= 0 and bool(self._closed)
+        self._report(numbers)
 
     def _report(self, numbers: list[int]) -> None:
         self._unreported = [*self._unreported, *numbers][-limits.CLOSED_UNTOLD_MAX :]

@@ -7,14 +7,12 @@ connections share in turn. A client that floods the node therefore delays itself
 import re
 from collections.abc import Callable
 
+from raftlock.replica.admission.backlog import Backlog, Frame
 from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.fair_queue import FairQueue
 from raftlock.replica.tenants.tenants import Tenants
 from raftlock_wire import limits
 from raftlock_wire.requests import KeepAlive, KeepLease, Renew
 
-type Frame = tuple[bytes, int]
-"""A payload, and the lease clock of the last turn before it arrived."""
 type Handler = Callable[[ClientConnection, bytes], int]
 """Handles a payload, and returns the work that it took."""
 
@@ -37,8 +35,7 @@ class Inbox:
         """Frames that arrived while the inbox was full, and must be refused."""
         self.held_back: list[tuple[ClientConnection, Frame]] = []
         """Frames that wait until this node, a new leader, serves."""
-        self.backlog: FairQueue[ClientConnection, Frame] = FairQueue()
-        """Frames that did not fit into earlier turns."""
+        self.backlog = Backlog()
         self._arrived: list[tuple[ClientConnection, Frame]] = []
         self._dropped: set[ClientConnection] = set()
         """Connections whose frames are ignored until the end of the turn."""
@@ -100,9 +97,7 @@ class Inbox:
 
     def handled_until_us(self, stamp_us: int) -> int:
         """Return the time up to which every frame has been handled."""
-        if not self.backlog.count:
-            return stamp_us
-        return min(arrived_us for _, arrived_us in self.backlog.heads())
+        return self.backlog.oldest_us if self.backlog.count else stamp_us
 
     def drain(self, handler: Handler, *, holds_back: bool) -> None:
         """Handle one turn's worth of frames. With `holds_back`, handle nothing but hellos."""

@@ -4,6 +4,7 @@ It knows nothing of the disk, the network or elections. The replica tells it whe
 begins and ends.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -105,7 +106,7 @@ class Leadership:
         )
         self._blocked: dict[int, list[Read]] = {}
         """Keep-alives that wait for an expiry of their session, by its negated id."""
-        self._confirmed: list[Read] = []
+        self._confirmed: deque[Read] = deque()
         """Confirmed reads that no turn has had room to answer yet."""
         self._answers_left = 0
         self._key_reads = KeyReads()
@@ -228,10 +229,10 @@ class Leadership:
 
     def _answer_confirmed(self, table: LockTable, now_us: int) -> None:
         """Answer as much as a turn may. Any state later than the round's is just as linearizable."""
-        most = self._answers_left
-        reads, self._confirmed = self._confirmed[:most], self._confirmed[most:]
-        self._answers_left -= len(reads)
-        for read in reads:
+        count = min(self._answers_left, len(self._confirmed))
+        self._answers_left -= count
+        for _ in range(count):
+            read = self._confirmed.popleft()
             if OPERATIONS[type(read.request)].route is Route.MEMBERS:
                 self.member_requests.append(read)
             else:

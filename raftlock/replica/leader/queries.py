@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from raftlock.locks import AUTO, SIZE_SINCE, LockTable, listing, setting_problem
+from raftlock.locks.versions import FEW_SESSIONS_MAX, MANY_SESSIONS_SINCE
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock_wire.answers import (
     Answer,
@@ -44,6 +45,8 @@ def admin_refusal(table: LockTable, request: Request) -> Answer | None:
             return BadRequest(id=request.id, field=field, problem=problem)
         if request.setting == "table_size_max":
             is_known = table.version >= SIZE_SINCE
+        elif request.setting == "sessions_max" and int(request.value) > FEW_SESSIONS_MAX:
+            is_known = table.version >= MANY_SESSIONS_SINCE
     if is_known:
         return None
     # A member that does not know a command would stop when it applies it.

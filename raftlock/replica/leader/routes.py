@@ -3,7 +3,9 @@
 Routes are hints, and are kept in memory only.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator
+from typing import Any
 
 from raftlock.replica.admission.connection import ClientConnection
 
@@ -12,7 +14,7 @@ class Routes:
     """A two-way map between sessions and connections."""
 
     def __init__(self) -> None:
-        self._origins: dict[int, ClientConnection] = {}
+        self.clear()
 
     def __iter__(self) -> Iterator[int]:
         """Yield the sessions that have a route."""
@@ -27,24 +29,33 @@ class Routes:
         before = self._origins.get(session)
         if before is not origin:
             if before is not None:
-                before.routed.discard(session)
+                self._remove(session, before)
             self._origins[session] = origin
-            origin.routed.add(session)
+            self._sessions[origin].add(session)
 
     def end(self, session: int) -> None:
         """Forget a session that is over."""
         origin = self._origins.pop(session, None)
         if origin is not None:
-            origin.routed.discard(session)
+            self._remove(session, origin)
 
-    def forget(self, origin: ClientConnection) -> None:
-        """Forget the routes to a connection that is gone."""
-        for session in origin.routed:
+    def _remove(self, session: int, origin: ClientConnection) -> None:
+        self._sessions[origin].remove(session)
+        if not self._sessions[origin]:
+            del self._sessions[origin]
+
+    def forget(self, origin: ClientConnection) -> int:
+        """Forget the routes to a connection that is gone, and return how many they were."""
+        sessions = self._sessions.pop(origin, ())
+        for session in sessions:
             del self._origins[session]
-        origin.routed.clear()
+        return len(sessions)
+
+    def parts(self) -> list[Any]:
+        """Return the contents for DeferredFree. Call `clear` before they are freed."""
+        return [self._origins, self._sessions]
 
     def clear(self) -> None:
-        """Forget all routes, after a loss of leadership."""
-        for origin in self._origins.values():
-            origin.routed.clear()
-        self._origins.clear()
+        """Forget all routes, without touching what `parts` returned."""
+        self._origins: dict[int, ClientConnection] = {}
+        self._sessions: defaultdict[ClientConnection, set[int]] = defaultdict(set)

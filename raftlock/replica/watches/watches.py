@@ -55,6 +55,7 @@ class Watches:
         counters: Counters | None,
     ) -> None:
         self._cluster_id = config.cluster_id
+        self.watches_max = config.watches_max
         self._journal = journal
         self._feeds = journal.feeds
         self._applier = applier
@@ -98,7 +99,7 @@ class Watches:
             return bad_request(request.id, "watch", f"{request.watch} is open on this connection")
         for quota, count, most in (
             ("watches_per_connection", len(own), limits.WATCHES_PER_CONNECTION_MAX),
-            ("watches", len(self.watchers), limits.WATCHES_MAX),
+            ("watches", len(self.watchers), self.watches_max),
         ):
             if count >= most:
                 return QuotaExceeded(id=request.id, final=False, quota=quota, limit=most)

@@ -9,6 +9,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raftlock.server.config.addresses import parse_nodes, parse_shards, split_address
+from raftlock.server.config.connection_limits import (
+    HTTP_CONNECTIONS_MIN,
+    ConnectionLimits,
+    default_limits,
+)
 from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
 from raftlock.server.config.user_paths import expand
 from raftlock.transport.hosts import Networks, canonical, is_host, is_loopback
@@ -42,6 +47,8 @@ class ServerConfig:
     access: str = ""
     insecure: str = "off"
     trusted_proxies: str = ""
+    connections_max: int = 0
+    http_connections_max: int = 0
     drain_ms: int = 3_000
     leader_preference: str = "neutral"
     heartbeat_ms: int = 30
@@ -87,6 +94,11 @@ class ServerConfig:
             for name in ("tls_cert", "tls_key", "tls_ca"):
                 if not getattr(self, name):
                     raise ConfigError(name, "TLS needs tls_cert, tls_key and tls_ca together")
+        if 0 < self.http_connections_max < HTTP_CONNECTIONS_MIN:
+            problem = (
+                f"leaves no room for renewals and health checks: use {HTTP_CONNECTIONS_MIN} or more"
+            )
+            raise ConfigError("http_connections_max", f"{self.http_connections_max} {problem}")
         if self.election_min_ms < 2 * self.heartbeat_ms:
             raise ConfigError(
                 "election_min_ms",
@@ -170,6 +182,14 @@ class ServerConfig:
         if self.http == "on":
             found["http_address"] = split_address(self.http_address)
         return found
+
+    def connection_limits(self, memory_size: int) -> ConnectionLimits:
+        """Return the limits on connections of a node that has this much memory, in bytes."""
+        default = default_limits(memory_size, tls=bool(self.tls_cert))
+        return ConnectionLimits(
+            clients=self.connections_max or default.clients,
+            http=self.http_connections_max or default.http,
+        )
 
     @property
     def peer_list(self) -> dict[int, str]:

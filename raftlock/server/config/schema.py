@@ -289,6 +289,22 @@ SETTINGS = (
         "X-Forwarded-For: IP addresses or CIDR ranges, separated by commas.",
     ),
     Setting(
+        name="connections_max",
+        kind=int,
+        high=100_000_000,
+        default=0,
+        doc="The most connections on the client port. With 0, it is as many as fit into an eighth "
+        "of the node's memory, and at least 20,000. The limit on open files may allow fewer.",
+    ),
+    Setting(
+        name="http_connections_max",
+        kind=int,
+        high=100_000_000,
+        default=0,
+        doc="The most connections on the HTTP port, and on the etcd port: at least 256, or 0 for "
+        "as many as fit into a thirty-second of the node's memory, and no fewer than 4,096.",
+    ),
+    Setting(
         name="drain_ms",
         kind=int,
         high=600_000,

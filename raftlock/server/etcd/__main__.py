@@ -16,7 +16,6 @@ from typing import BinaryIO
 import msgspec
 import uvloop
 
-from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.net.server import ALPN_PROTOCOLS, Server
 from raftlock.gateways.etcd.order import SERVING, GatewayMember, Order
 from raftlock.gateways.etcd.services import EtcdServices
@@ -69,7 +68,7 @@ async def serve(order: Order, node: NodeInput) -> None:
         services.declare(),
         hosts=HostCheck(order),
         warn=LogThrottle(log=log).warn,
-        connections_max=min(limits.CONNECTIONS_MAX, room),
+        connections_max=min(order.connections_max, room),
     )
     listener = await listen(
         "etcd_address",
@@ -102,7 +101,7 @@ def main() -> int:
     """Serve for the node that started this process, and return the exit code."""
     order = msgspec.json.decode(sys.argv[1], type=Order)
     logs.configure(level=order.log_level, log_format=order.log_format, node_id=order.node_id)
-    raise_file_limit(tls=bool(order.tls_cert))
+    raise_file_limit(order.connections_max + pool.CONNECTIONS_MAX, tls=bool(order.tls_cert))
     # Not sys.stdin: the interpreter aborts at exit if a thread is still reading that.
     node = NodeInput(os.fdopen(sys.stdin.fileno(), "rb", closefd=False))
     try:

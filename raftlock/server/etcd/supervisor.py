@@ -11,6 +11,7 @@ import msgspec
 
 from raftlock.gateways.etcd.order import SERVING, GatewayMember, Identity, Order, accept
 from raftlock.server.config.load import ServerConfig
+from raftlock.server.runtime.memory import memory_limit
 from raftlock.server.runtime.supervisor import Supervisor
 from raftlock.telemetry import logs
 from raftlock_wire.ids import NodeId
@@ -31,6 +32,7 @@ def gateway_command(config: ServerConfig, *, cluster_id: str, node_fd: int) -> l
         host=host,
         port=port,
         node_fd=node_fd,
+        connections_max=config.connection_limits(memory_limit()).http,
         access=config.access,
         own_hosts=config.own_hosts,
         http_host_patterns=config.http_host_patterns,

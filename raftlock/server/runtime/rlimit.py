@@ -4,6 +4,7 @@ import resource
 import sys
 
 from raftlock.gateways.ports import Priority
+from raftlock.server.config.connection_limits import SMALLEST_DEFAULTS, ConnectionLimits
 from raftlock_wire import limits
 
 FILES_OWN = 384
@@ -21,7 +22,11 @@ TLS_PORTS = 3
 class Descriptors:
     """The budget of descriptors for connections, which the client port and HTTP share apart from a reserve for each."""
 
-    def __init__(self, *, files: int, tls: bool) -> None:
+    def __init__(
+        self, *, files: int, tls: bool, most: ConnectionLimits = SMALLEST_DEFAULTS
+    ) -> None:
+        self._most = most
+        self.http_watches_max = most.http_watches
         handshakes = TLS_PORTS * handshakes_max(files) if tls else 0
         self._total = max(SHARED_MIN, files - FILES_OWN - handshakes)
         self._reserve = min(RESERVE, self._total // 4)
@@ -35,7 +40,7 @@ class Descriptors:
     def clients_max(self) -> int:
         """Return the current limit on client connections, assuming that idle HTTP connections are evicted."""
         unused = self._total - self.http_requests - self._reserve
-        return min(limits.CONNECTIONS_MAX, max(self._reserve, unused))
+        return min(self._most.clients, max(self._reserve, unused))
 
     @property
     def all_in_use(self) -> bool:
@@ -45,12 +50,12 @@ class Descriptors:
     @property
     def http_connections_max(self) -> int:
         """Return the current limit on HTTP connections."""
-        return min(limits.HTTP_CONNECTIONS_MAX, self._total - max(self.clients, self._reserve))
+        return min(self._most.http, self._total - max(self.clients, self._reserve))
 
     def http_requests_max(self, priority: Priority) -> int:
         """Return the number of requests in progress at which those of this priority are refused."""
         connections = self.http_connections_max
-        waits = min(limits.HTTP_REQUESTS_MAX, connections - self._reserve)
+        waits = min(self._most.http_requests, connections - self._reserve)
         match priority:
             case Priority.WAIT:
                 return waits
@@ -79,10 +84,10 @@ def gateway_connections_max(*, to_node: int, tls: bool) -> int:
     return max(SHARED_MIN, left - min(to_node, left // 2))
 
 
-def raise_file_limit(*, tls: bool) -> None:
+def raise_file_limit(connections: int, *, tls: bool) -> None:
     """Raise the soft limit on open files to what the connections may need, up to the hard limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = limits.CONNECTIONS_MAX + limits.HTTP_CONNECTIONS_MAX + FILES_OWN
+    wanted = connections + FILES_OWN
     if tls:
         wanted += TLS_PORTS * limits.TLS_HANDSHAKES_MAX
     if hard != resource.RLIM_INFINITY:

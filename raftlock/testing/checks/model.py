@@ -64,6 +64,7 @@ class ModelChecks:
                 if request[0] == Op.OPEN_SESSION and expected[0] == Status.OK:
                     self.session_principals[expected[2]] = principal
                 commands.append(Command(principal, address, request, expected))
+        model.end_entry()
         self._compare("events", list(map(plain, applied.events)), model.events)
         self._compare_transitions(applied)
         self._compare("key events", list(map(plain, applied.key_events)), model.key_changes)

@@ -32,6 +32,7 @@ LOST_ON_RELEASE_SINCE = 6
 BOUNDED_CANCEL_SINCE = 7
 FORCINGS_SINCE = 8
 KEYS_SINCE = 9
+MANY_SESSIONS_SINCE = 10
 AUTO = "auto"
 
 
@@ -85,6 +86,13 @@ class Model(KeyCommands):
         self.version = self._next_version
         self.events, self.transitions, self.expired = [], [], []
         self.key_changes, self._key_work = [], 0
+
+    def end_entry(self) -> None:
+        """Apply the defaults of a version that the entry has raised."""
+        settings = self.state.settings
+        lifts = self.version < MANY_SESSIONS_SINCE <= self._next_version
+        if lifts and settings["sessions_max"] == 1_000_000:
+            settings["sessions_max"] = 1_000_000_000
 
     def command(self, request: Request, principal: str, address: str) -> Answer:
         """Apply one command.

@@ -50,7 +50,7 @@ class State:
         default_factory=lambda: {
             "logged_renewal_ttl_ms": limits.LOGGED_RENEWAL_TTL_MS_DEFAULT,
             "waiters_per_resource_max": limits.WAITERS_PER_RESOURCE_MAX,
-            "sessions_max": limits.SESSIONS_MAX,
+            "sessions_max": 1_000_000,
             "slots_max": limits.SLOTS_MAX,
         }
     )

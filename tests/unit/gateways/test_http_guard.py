@@ -6,9 +6,10 @@ from typing import Any
 from unittest.mock import Mock
 
 from raftlock.gateways.http.guard import Guards
+from raftlock.server.config.connection_limits import SMALLEST_DEFAULTS
 from raftlock.server.runtime.rlimit import Descriptors
 from raftlock.telemetry.metrics import HTTP_REASONS
-from raftlock_wire.limits import HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT_S, HTTP_IDLE_TIMEOUT_S
+from raftlock_wire.limits import HTTP_HEADER_TIMEOUT_S, HTTP_IDLE_TIMEOUT_S
 from tests.unit.replica.simulated import run
 
 
@@ -120,14 +121,14 @@ def test_there_are_only_so_many_connections() -> None:
     async def main() -> None:
         make, counted = Mock(), refusals()
         guards = guards_of(make, counted)
-        for _ in range(HTTP_CONNECTIONS_MAX):
+        for _ in range(SMALLEST_DEFAULTS.http):
             guards.request_is_complete(connect(guards))
         refused = connect(guards)
         await asyncio.sleep(0)
 
         assert refused.ended_s is not None
-        assert make.call_count == HTTP_CONNECTIONS_MAX
-        assert len(guards) == HTTP_CONNECTIONS_MAX
+        assert make.call_count == SMALLEST_DEFAULTS.http
+        assert len(guards) == SMALLEST_DEFAULTS.http
         assert counted == {**refusals(), "limit": 1}
 
     run(main)
@@ -144,13 +145,13 @@ def test_a_new_connection_takes_the_place_of_the_one_idle_for_longest() -> None:
         for transport in (waiting, kept_alive):
             guards.request_is_complete(transport)
         guards.request_ends(kept_alive)
-        while len(guards) < HTTP_CONNECTIONS_MAX:
+        while len(guards) < SMALLEST_DEFAULTS.http:
             connect(guards)
 
         for evicted in (silent, slow_body, kept_alive):
             assert not evicted.is_closing()
             assert (connect(guards).is_closing(), evicted.is_closing()) == (False, True)
-        assert (waiting.is_closing(), len(guards)) == (False, HTTP_CONNECTIONS_MAX)
+        assert (waiting.is_closing(), len(guards)) == (False, SMALLEST_DEFAULTS.http)
 
     run(main)
 

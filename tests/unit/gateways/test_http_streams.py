@@ -105,8 +105,8 @@ async def test_a_lost_event_ends_the_stream(server):
     assert text.startswith(b"event: closed\n")
 
 
-async def test_streams_are_counted_until_their_readers_hang_up(server, monkeypatch):
-    monkeypatch.setattr(limits, "HTTP_WATCHES_MAX", 1)
+async def test_streams_are_counted_until_their_readers_hang_up(server):
+    server.node.descriptors.http_watches_max = 1
     core = server.node.core
     _, writer = await watch(server)
 

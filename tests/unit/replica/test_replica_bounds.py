@@ -241,9 +241,9 @@ def test_the_last_connection_that_spoke_has_the_route_and_the_other_none() -> No
     session = nodes.open(first, ttl_ms=60_000)
     nonce = nodes.table().session(session).nonce  # type: ignore[union-attr]
     nodes.ask(second, (int(Op.ATTACH), 4, session, nonce))
-    local = nodes.replicas[leader].clients.local
+    local, routes = nodes.replicas[leader].clients.local, nodes.replicas[leader].leadership.routes
 
-    assert (local[first].routed, local[second].routed) == (set(), {session})
+    assert (routes.forget(local[first]), routes.of(session)) == (0, local[second])
 
 
 def test_a_leader_that_is_heard_again_learns_what_closed_meanwhile() -> None:

@@ -12,6 +12,7 @@ from aiohttp import web
 from raftlock.gateways.http import views
 from raftlock.gateways.http.endpoints.locks import NO_STORE, caller_of
 from raftlock.gateways.http.parsing import queries
+from raftlock.gateways.http.ports import ConnectionBudget
 from raftlock.gateways.http.protocol import REQUEST_ID
 from raftlock.gateways.http.routes import Routes
 from raftlock.gateways.local.client import LocalClient
@@ -37,7 +38,8 @@ HEADERS = {
 class WatchHandler:
     """The node's event streams."""
 
-    def __init__(self, client: LocalClient) -> None:
+    def __init__(self, client: LocalClient, budget: ConnectionBudget) -> None:
+        self._budget = budget
         self._client = client
         self._open = 0
         self._encoding = asyncio.Lock()
@@ -50,7 +52,7 @@ class WatchHandler:
         """GET …?resource=&prefix=&after=."""
         query = queries.query_of(request.rel_url.raw_query_string)
         wanted = queries.watch(query, request.headers.get("Last-Event-ID"))
-        if self._open >= limits.HTTP_WATCHES_MAX:
+        if self._open >= self._budget.http_watches_max:
             why = f"{self._open} watches are open on this node, which is its limit over HTTP"
             raise Overloaded(unknown=False, why=why, retry_after_ms=RECONNECT_MS)
         self._open += 1

@@ -65,6 +65,7 @@ class Gateway(EtcdServices):
 
     def __init__(self, nodes, node, *, access=""):
         order = Order(
+            connections_max=9,
             node_id=node,
             cluster_id=CLUSTER_ID,
             host="",

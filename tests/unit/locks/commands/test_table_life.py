@@ -240,7 +240,7 @@ def test_an_administrator_changes_one(log: Log, name: str, text: str, value: int
             "5",
             ("setting", "logged_renewal_ttl_ms is fixed at bootstrap"),
         ),
-        ("sessions_max", "0", ("value", "sessions_max: 0 is not a number from 1 to 1000000")),
+        ("sessions_max", "0", ("value", "sessions_max: 0 is not a number from 1 to 1000000000")),
         ("sessions_max", "-1", ("value", "sessions_max: -1 is not")),
         ("slots_max", "\u0663", ("value", "slots_max: \u0663 is not")),
         ("waiters_per_resource_max", "100001", ("value", "waiters_per_resource_max: 100001 is")),

@@ -151,7 +151,7 @@ def test_a_watch_on_a_follower_outlasts_a_failover(nodes):
 
 def test_the_watches_of_a_connection_and_of_a_node_are_bounded(nodes, monkeypatch):
     monkeypatch.setattr(limits, "WATCHES_PER_CONNECTION_MAX", 2)
-    monkeypatch.setattr(limits, "WATCHES_MAX", 3)
+    nodes.replicas[1].watches.watches_max = 3
     one, other = nodes.connect(1), nodes.connect(1)
     tries = [(one, 1), (one, 1), (one, 2), (one, 3), (other, 1), (other, 2)]
     answers = [nodes.ask(conn, (WATCH, 5, watch, False, "r", None)) for conn, watch in tries]

@@ -79,7 +79,9 @@ async def test_connecting_to_a_node_that_takes_nothing_times_out(monkeypatch):
         with contextlib.suppress(BlockingIOError):
             while True:
                 theirs.send(b"x")
-        given = Order(node_id=1, cluster_id="c", host="", port=0, node_fd=theirs.fileno())
+        given = Order(
+            node_id=1, cluster_id="c", host="", port=0, node_fd=theirs.fileno(), connections_max=9
+        )
 
         with pytest.raises(TimeoutError):
             await order.connect(given, Identity("h:1", ""), asyncio.Protocol)

@@ -5,6 +5,9 @@ import random
 import pytest
 
 from raftlock.gateways.ports import Priority
+from raftlock.server.config.connection_limits import default_limits
+from raftlock.server.config.load import config_from
+from raftlock.server.config.schema import ConfigError
 from raftlock.server.runtime import rlimit
 from raftlock.server.runtime.rlimit import Descriptors, handshakes_max
 from raftlock_wire import limits
@@ -60,7 +63,7 @@ def test_descriptors_go_to_the_port_that_uses_them() -> None:
         descriptors.clients_max,
         descriptors.http_connections_max,
         descriptors.http_requests_max(Priority.WAIT),
-    ) == (19_488, limits.HTTP_CONNECTIONS_MAX, limits.HTTP_REQUESTS_MAX)
+    ) == (19_488, 4_096, 2_048)
 
 
 @pytest.mark.parametrize("files", [256, 1_024, 4_096, 24_480])
@@ -73,3 +76,25 @@ def test_the_etcd_gateways_clients_leave_descriptors_for_its_connections_to_the_
     clients = rlimit.gateway_connections_max(to_node=1_024, tls=True)
 
     assert files // 2 < clients + min(clients, 1_024) + rlimit.handshakes_max(files) < files
+
+
+@pytest.mark.parametrize(
+    ("gib", "tls", "expected"),
+    [(1, False, (20_000, 4_096)), (16, False, (209_715, 10_922)), (64, True, (119_837, 19_418))],
+)
+def test_the_default_limits_follow_from_memory(gib, tls, expected):
+    most = default_limits(gib << 30, tls=tls)
+    descriptors = Descriptors(files=1 << 20, tls=tls, most=most)
+
+    assert (descriptors.clients_max, descriptors.http_connections_max) == expected
+
+
+def test_settings_override_the_default_limits():
+    values = {"node_id": 1, "data_dir": "/data", "connections_max": "300000"}
+
+    most = config_from({**values, "http_connections_max": 256}).connection_limits(1 << 30)
+
+    assert (most.clients, most.watches, most.http, most.http_watches) == (300_000, 300_000, 256, 64)
+    assert Descriptors(files=1 << 20, tls=False, most=most).http_requests_max(Priority.WAIT) == 128
+    with pytest.raises(ConfigError, match=r"http_connections_max: 255 .* use 256 or more"):
+        config_from({**values, "http_connections_max": 255})
