@@ -42,8 +42,10 @@ class CountingClient(AsyncClient):
         asked = asked._replace(in_block=asked.in_block or self.enters)
         return await super()._acquire_once(asked, *arguments, **options)
 
-    async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
-        answer = await super()._request(build)
+    async def _request(
+        self, build: Callable[[int], tuple[Any, ...]], target: Any = None
+    ) -> tuple[Any, ...]:
+        answer = await super()._request(build, target)
         self.status = Status(answer[1])
         return answer
 

@@ -43,6 +43,8 @@ if TYPE_CHECKING:
         Members,
         NodeIdentity,
         NodeStatus,
+        ShardInfo,
+        Shards,
     )
 
 _EXPORTS = {
@@ -62,7 +64,8 @@ _EXPORTS = {
     "records": "AuditPage AuditQuestion RecordsMissing",
     "sync.client": "Client",
     "sync.lock": "SyncLock",
-    "values": "Description LockDetails LockInfo MemberInfo Members NodeIdentity NodeStatus",
+    "values": """Description LockDetails LockInfo MemberInfo Members NodeIdentity NodeStatus
+        ShardInfo Shards""",
 }
 """The names of each module. It is imported on first use, so that a program pays only for what it uses."""
 
@@ -112,6 +115,8 @@ __all__ = [
     "RaftlockError",
     "RecordsMissing",
     "Refused",
+    "ShardInfo",
+    "Shards",
     "StaleToken",
     "SyncElection",
     "SyncLock",

@@ -1,12 +1,11 @@
 """The asyncio client.
 
-`ClientSession` makes the protocol's decisions and `Link` does the I/O. This module validates
-arguments and turns the core's callbacks into futures.
+`ClientSession` makes the protocol's decisions, `Link` does the I/O, and `Router` has one of each for
+every shard in use. This module validates arguments and turns the core's callbacks into futures.
 """
 
 import asyncio
 import os
-import random
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -17,7 +16,6 @@ from raftlock.client import arguments
 from raftlock.client.access_keys import AccessKey, KeyPath, from_arguments
 from raftlock.client.arguments import Seconds, Tls
 from raftlock.client.clock import client_now_us
-from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.core.results import AcquireResult, check_taken
 from raftlock.client.deferred import environment
@@ -25,7 +23,6 @@ from raftlock.client.errors import (
     ClientClosed,
     LockLost,
     OutcomeUnknown,
-    RaftlockError,
     refusal,
 )
 from raftlock.client.locking.acquiring import Acquiring
@@ -35,7 +32,7 @@ from raftlock.client.locking.nesting import Caller, Nesting, current_caller
 from raftlock.client.locking.terms import Names, Options, Terms, terms
 from raftlock.client.net.connection import fetch_status
 from raftlock.client.net.pending_calls import PendingCall, PendingCalls
-from raftlock.client.net.reconnect import Link
+from raftlock.client.net.router import Channel, Router
 from raftlock.client.owners import default_owner
 from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock_wire import limits
@@ -56,7 +53,8 @@ CLOSE_TIMEOUT_S = 2.0
 class AsyncClient(Acquiring):
     """The client for asyncio. It belongs to one event loop in one process.
 
-    Share it between tasks: it keeps one connection and one session, and batches their requests.
+    Share it between tasks: it keeps one connection and one session for each shard that it uses,
+    and batches their requests.
 
     Example:
         import asyncio
@@ -75,6 +73,10 @@ class AsyncClient(Acquiring):
 
     _loop: asyncio.AbstractEventLoop | None = None
     """The loop that the client was started on."""
+    _closing: asyncio.Task[None] | None = None
+    _watches: Watches | None = None
+    _whole: AsyncClient | None = None
+    """In a result of `shard`: the client that it stands for, whose attributes above count."""
 
     def __init__(
         self,
@@ -116,20 +118,11 @@ class AsyncClient(Acquiring):
         self._owner = arguments.owner(default_owner() if owner is None else owner)
         tls = arguments.tls(tls)
         access_key = from_arguments(access_key, access_key_file)
-        rng = random.SystemRandom()
-        self._core = ClientSession(
-            rng=rng,
-            nonces=lambda: os.urandom(limits.NONCE_SIZE),
-            session_ttl_ms=session_ttl_ms,
-        )
         self._pid = os.getpid()
-        self._link = Link(self._core, rng.sample(addresses, len(addresses)), rng, tls, access_key)
-        self._dialing = (addresses, rng, tls, access_key)
-        self._watches: Watches | None = None
+        self._router = Router(addresses, session_ttl_ms, tls, access_key)
         self._session_ttl_ms = session_ttl_ms
         self._nesting = Nesting()
         self._waiting = PendingCalls()
-        self._closing: asyncio.Task[None] | None = None
 
     @classmethod
     def from_env(cls, **options: Unpack[environment.ClientOptions]) -> Self:
@@ -167,7 +160,7 @@ class AsyncClient(Acquiring):
         self, warn: Callable[..., None] = warnings.warn, getpid: Callable[[], int] = os.getpid
     ) -> None:
         # The functions are bound as defaults, because modules may be gone at interpreter exit.
-        if self._loop is None or self._closing is not None or getpid() != self._pid:
+        if self._whole or self._loop is None or self._closing is not None or getpid() != self._pid:
             return
         # A Lock refers to its client, so none is held if the loop is still running. If the loop is
         # closed, any locks are left to expire.
@@ -178,9 +171,10 @@ class AsyncClient(Acquiring):
     def start(self) -> None:
         """Start connecting in the background. Call this first unless you use `async with`."""
         self._check_open()
-        self._loop = self._loop or asyncio.get_running_loop()
+        whole = self._whole or self
+        whole._loop = whole._loop or asyncio.get_running_loop()
         self._check_loop()
-        self._link.start()
+        self._router.start()
 
     async def close(self, *, timeout: Seconds = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - it bounds only the cleanup
         """Release all locks and close the session, waiting at most `timeout` seconds.
@@ -190,11 +184,12 @@ class AsyncClient(Acquiring):
         Locks that could not be released by then are left to expire. A block that still holds a lock
         is cancelled and raises LockLost.
         """
-        if self._closing is None:
+        whole = self._whole or self
+        if whole._closing is None:
             self._check_loop()
-            self._closing = self._begin_close(arguments.seconds(timeout))
+            whole._closing = whole._begin_close(arguments.seconds(timeout))
         # Shielded, because closing cancels the caller if it is inside a lock's block.
-        await asyncio.shield(self._closing)
+        await asyncio.shield(whole._closing)
 
     def _begin_close(self, timeout_s: float) -> asyncio.Task[None]:
         self._closing = asyncio.get_running_loop().create_task(self._close(timeout_s))
@@ -202,13 +197,11 @@ class AsyncClient(Acquiring):
 
     async def _close(self, timeout_s: float) -> None:
         try:
-            self._core.close(client_now_us())
-            self._link.flush()
-            await self._link.settle(timeout_s)
+            await self._router.release_all(timeout_s)
         finally:
             if self._watches is not None:
-                await self._watches.close()
-            await self._link.stop()
+                self._watches.close()
+            await self._router.stop()
             self._waiting.close()
 
     # Locks
@@ -292,13 +285,13 @@ class AsyncClient(Acquiring):
         self._nesting.leave(handle)
         self._check_process()
         call = PendingCall()
-        self._core.release(handle, client_now_us(), call.resolve)
-        self._link.flush_soon()
+        channel = _release_on_channel(handle, call.resolve)
+        channel.link.flush_soon()
         # The core retries for as long as the lease may last, which can be far longer.
         await self._waiting.wait(call, self._timeout_ms / 1_000)
         if not call.done:
-            raise OutcomeUnknown(f"the release of {handle.resource!r} timed out")
-        return self._answer(call)
+            call.resolve(OutcomeUnknown(f"the release of {handle.resource!r} timed out"))
+        return self._answer(channel, call)
 
     def release_later(self, lock: Lock) -> None:
         """Release a lock in the background. If the client is closed, the lock is left to expire."""
@@ -309,14 +302,13 @@ class AsyncClient(Acquiring):
 
     def _give_back(self, handle: Handle) -> None:
         self._nesting.leave(handle)
-        if self._link.started:
-            self._core.release(handle, client_now_us())
-            self._link.flush()
+        if self._router.started:
+            _release_on_channel(handle, None).link.flush()
 
     async def taken_up(self, handle: Handle) -> None:
         """Internal: wait until an entered offer is taken up, or no longer can be (P8)."""
         if handle.offer and handle.state is HandleState.HELD:
-            await self._call(lambda done: self._core.after_take_up(handle, done))
+            await self._call(handle.channel, lambda core, done: core.after_take_up(handle, done))
 
     async def check(self, resource: str, token: int) -> bool:
         """Return whether `token` is a current grant of `resource`.
@@ -325,9 +317,9 @@ class AsyncClient(Acquiring):
         replace fencing.
         """
         resource, token = arguments.grant(resource, token)
-        if (handle := self._core.held_under(resource, token)) is not None:
+        if (handle := self._held_under(resource, token)) is not None:
             await self.taken_up(handle)
-        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
+        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token), resource)
         return bool(answer[1] == Status.OK)
 
     async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:
@@ -338,10 +330,13 @@ class AsyncClient(Acquiring):
         await self.taken_up(lock.handle)
         until_us = client_now_us() + self._timeout_ms * 1_000
         while True:
+            if lock.handle.channel.retired:
+                raise lock.loss()
             answer = await self._call(
-                lambda done: self._core.change_ttl(
+                lock.handle.channel,
+                lambda core, done: core.change_ttl(
                     lock.handle, ttl_ms, client_now_us(), until_us, done
-                )
+                ),
             )
             # HELD means that the revision changed, through a concurrent renewal or an earlier
             # attempt of this change.
@@ -359,9 +354,10 @@ class AsyncClient(Acquiring):
         lock.raise_if_lost()
         until_us = client_now_us() + self._timeout_ms * 1_000
         answer = await self._call(
-            lambda done: self._core.change_metadata(
+            lock.handle.channel,
+            lambda core, done: core.change_metadata(
                 lock.handle, pairs, client_now_us(), until_us, done
-            )
+            ),
         )
         if answer[1] in (Status.NOT_HELD, Status.ENDING):
             raise _not_held(lock, ending=answer[1] == Status.ENDING)
@@ -375,23 +371,30 @@ class AsyncClient(Acquiring):
         from someone else, use `force_release`. It also ends a `min_hold`.
         """
         resource, token = arguments.grant(resource, token)
-        if (handle := self._core.held_under(resource, token)) is not None:
+        if (handle := self._held_under(resource, token)) is not None:
             handle.hold = None
             answer = await self._release(handle)
         else:
-            until_us = client_now_us() + self._timeout_ms * 1_000
-            answer = await self._call(
-                lambda done: self._core.release_token(
+            answer = await self._routed(
+                resource,
+                lambda core, until_us, done: core.release_token(
                     resource, token, client_now_us(), until_us, done
-                )
+                ),
             )
         if answer[1] in (Status.OK, Status.NOT_HELD):
             return bool(answer[1] == Status.OK)
         raise refusal(Status(answer[1]), tuple(answer[3:]))
 
+    def _held_under(self, resource: str, token: int) -> Handle | None:
+        self._check_process()
+        if not self._router.count:
+            return None
+        return self._channel_of(resource).core.held_under(resource, token)
+
     def deadline_us(self, handle: Handle) -> int:
         """Internal: return a handle's deadline on the client's clock."""
-        return self._core.deadline_us(handle) if handle.state is HandleState.HELD else 0
+        channel: Channel = handle.channel
+        return channel.core.deadline_us(handle) if handle.state is HandleState.HELD else 0
 
     # Watches and elections. Their modules are imported on first use, to keep start-up short.
 
@@ -400,8 +403,9 @@ class AsyncClient(Acquiring):
     ) -> Watch:
         """Return an iterator of the changes of one lock, or of all locks under a prefix.
 
-        It begins with the current holders, and then yields each `Change` once, in log order. If its
-        node fails, it resumes on another by itself. A watch shows the past, so it proves no ownership.
+        It begins with the current holders, and then yields each `Change` once, in the order of its
+        shard's log. If its node fails, it resumes on another by itself. A watch shows the past, so it
+        proves no ownership.
 
         Args:
             name: The lock's name.
@@ -415,9 +419,10 @@ class AsyncClient(Acquiring):
         from raftlock.client.observe.watch import Watches
 
         self._check_process()
-        if self._watches is None:
-            self._watches = Watches(*self._dialing, self._timeout_ms)
-        return self._watches.open(name, prefix, cursor)
+        whole = self._whole or self
+        if whole._watches is None:
+            whole._watches = Watches(self._router, self._timeout_ms)
+        return whole._watches.open(name, prefix, cursor, self._shard)
 
     def election(self, name: str) -> Election:
         """Return the election on the lock `name`, to campaign in it or to find its leader."""
@@ -425,34 +430,21 @@ class AsyncClient(Acquiring):
 
         return Election(self, name)
 
-    # Requests
+    # Shards
 
-    async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
-        code, _, *fields = arguments.request(build(1))
-        until_us = client_now_us() + self._timeout_ms * 1_000
-        answer = await self._call(
-            lambda done: self._core.request(
-                lambda i: (code, i, *fields), client_now_us(), until_us, done
-            )
-        )
-        status = Status(answer[1])
-        if status in (Status.OK, Status.OFFERED, Status.NOT_HELD, Status.HELD, Status.ENDING):
-            return answer
-        raise refusal(status, tuple(answer[3:]))
+    def shard(self, number: int) -> Self:
+        """Return this client confined to one shard, as administration and the audit log need.
 
-    async def _call(self, begin: Callable[[Callable[[Any], None]], None]) -> tuple[Any, ...]:
-        self._check_process()
-        call = PendingCall()
-        begin(call.resolve)
-        self._link.flush_soon()
-        await self._waiting.wait(call)
-        return self._answer(call)
+        Its lists and watches cover that shard alone, and another shard's name raises ValueError. It
+        shares this client's connections and locks, so closing either closes both.
+        """
+        # Not `copy.copy`, which `__reduce__` forbids.
+        view = object.__new__(type(self))
+        vars(view).update(vars(self), _whole=self._whole or self)
+        view._shard = arguments.integer("shard", number, 0, limits.SHARDS_MAX - 1)
+        return view
 
-    def _answer(self, call: PendingCall) -> tuple[Any, ...]:
-        result: tuple[Any, ...] | RaftlockError = call.result
-        if isinstance(result, RaftlockError):
-            raise self._explained(result)
-        return result
+    # Checks
 
     def _check_process(self) -> None:
         if os.getpid() != self._pid:
@@ -460,20 +452,30 @@ class AsyncClient(Acquiring):
                 "this client belongs to the process that created it: create a new one after a fork"
             )
         self._check_open()
-        if not self._link.started:
+        if not self._router.started:
             raise RuntimeError("the client is not started: use `async with`, or call start()")
         self._check_loop()
 
     def _check_loop(self) -> None:
         # On another loop a call would hang, since nothing there reads responses or runs timers.
-        if self._loop is not None and asyncio.get_running_loop() is not self._loop:
+        loop = (self._whole or self)._loop
+        if loop is not None and asyncio.get_running_loop() is not loop:
             raise RuntimeError(
                 "this client belongs to the event loop that started it: create one for each loop"
             )
 
     def _check_open(self) -> None:
-        if self._closing is not None:
+        if (self._whole or self)._closing is not None:
             raise ClientClosed("the client is closed")
+
+
+def _release_on_channel(handle: Handle, done: Callable[[Any], None] | None) -> Channel:
+    """Start a release, which the caller must flush."""
+    channel: Channel = handle.channel
+    if channel.retired:
+        handle.release_owed = False
+    channel.core.release(handle, client_now_us(), done)
+    return channel
 
 
 def _not_held(lock: Lock, *, ending: bool = False) -> LockLost:
@@ -486,4 +488,5 @@ def _not_held(lock: Lock, *, ending: bool = False) -> LockLost:
 
 def renews_locks(client: AsyncClient) -> bool:
     """Return whether a client keeps any lock alive, by renewals or through its session."""
-    return any(handle.renews for handle in client._core.handles)
+    channels = list(client._router.channels.values())
+    return any(handle.renews for channel in channels for handle in channel.core.handles)

@@ -1,14 +1,16 @@
 """AsyncClient's requests that need no session: reads, the audit log and administration."""
 
 import builtins
-from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable
+import contextlib
+from collections.abc import AsyncIterator
 from typing import Any
 
 from raftlock.client import arguments, transfer
 from raftlock.client.arguments import Seconds
 from raftlock.client.deferred import records, values
-from raftlock.client.errors import BadRequest, OutcomeUnknown, forcing_of, refusal
+from raftlock.client.errors import BadRequest, OutcomeUnknown, Unavailable, forcing_of, refusal
+from raftlock.client.net.router import Channel
+from raftlock.client.net.routing import Routing
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
@@ -17,12 +19,8 @@ _BEFORE_CLAIMS = {ListBy.HOLDERS_BY_PREFIX: ListBy.PREFIX, ListBy.HOLDERS_BY_OWN
 """The same lists on a node whose version has only exclusive locks."""
 
 
-class Queries(ABC):
-    """The methods of AsyncClient that need only `_request`."""
-
-    @abstractmethod
-    async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
-        """Validate and send a request, and return its response. Raise ValueError or RaftlockError."""
+class Queries(Routing):
+    """The methods of AsyncClient that need no session."""
 
     async def renew_token(self, resource: str, token: int) -> bool:
         """Renew a lease once by its token, from any process. Return whether it was renewed.
@@ -31,7 +29,7 @@ class Queries(ABC):
         is expiring. `check` tells the two apart.
         """
         resource, token = arguments.grant(resource, token)
-        answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)))
+        answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)), resource)
         status = Status(answer[3][0][0])
         # Each lease has its own status, and an unknown outcome must not be read as "not held".
         if status is Status.UNKNOWN:
@@ -91,7 +89,9 @@ class Queries(ABC):
         self, resource: str, cursor: str, count: int, stale: bool
     ) -> tuple[Any, ...]:
         count = min(count, limits.LIST_PAGE_MAX)
-        return await self._request(lambda i: (int(Op.DESCRIBE), i, resource, cursor, count, stale))
+        return await self._request(
+            lambda i: (int(Op.DESCRIBE), i, resource, cursor, count, stale), resource
+        )
 
     async def _describe_exclusive(self, resource: str, stale: bool) -> values.Description:
         """Describe a name as well as a node that does not know DESCRIBE can."""
@@ -109,7 +109,7 @@ class Queries(ABC):
         )
 
     async def _oldest_holder(self, resource: str, stale: bool = False) -> tuple[Any, ...] | None:
-        answer = await self._request(lambda i: (int(Op.GET), i, resource, stale))
+        answer = await self._request(lambda i: (int(Op.GET), i, resource, stale), resource)
         info: tuple[Any, ...] | None = answer[4]
         return info
 
@@ -127,6 +127,9 @@ class Queries(ABC):
         With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
         includes its offers and waiters, each under its first name only. Locks are fetched in pages
         of up to 1,000. Each page is consistent, but the table may change between pages.
+
+        It covers all shards, and fails if one that it needs does not answer. A session belongs to
+        one shard, so list it with `shard(n).list(session=...)`.
         """
         pages = self.list_pages(
             prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale
@@ -158,6 +161,36 @@ class Queries(ABC):
             raise ValueError(
                 f"{by.name.lower().rpartition('_')[2]}: {what!r} is not {'an integer' if by is ListBy.SESSION else 'a string'}"
             )
+        await self._placed()
+        while True:
+            count, has_begun = self._router.count, False
+            try:
+                async for page in self._merged_pages(by, what, stale):
+                    has_begun = True
+                    yield page
+                return
+            except Unavailable:
+                if has_begun or count == self._router.count:
+                    raise
+
+    def _merged_pages(
+        self, by: ListBy, what: str | int, stale: bool
+    ) -> AsyncIterator[builtins.list[values.LockInfo]]:
+        shards = self._shards_of(str(what) if by is ListBy.HOLDERS_BY_PREFIX else "")
+        if by is ListBy.SESSION and len(shards) > 1:
+            raise ValueError(
+                "session: each shard numbers its own sessions, so say which with client.shard(n)"
+            )
+        lists = [self._pages(self._router.channel(shard), by, what, stale) for shard in shards]
+        if len(lists) == 1:
+            return lists[0]
+        from raftlock.client.sharding.lists import merged
+
+        return merged(lists, by)
+
+    async def _pages(
+        self, channel: Channel, by: ListBy, what: str | int, stale: bool
+    ) -> AsyncIterator[builtins.list[values.LockInfo]]:
         cursor = ""
         while True:
             page = cursor
@@ -166,7 +199,7 @@ class Queries(ABC):
                 return (int(Op.LIST), i, int(by), what, page, limits.LIST_PAGE_MAX, stale)
 
             try:
-                answer = await self._request(build)
+                answer = await self._request(build, channel)
             except BadRequest as error:
                 if error.field != "by" or cursor or by not in _BEFORE_CLAIMS:
                     raise
@@ -191,7 +224,7 @@ class Queries(ABC):
         arguments.resource(resource)
         arguments.reason(reason)
         answer = await self._request(
-            lambda i: (int(Op.FORCE_RELEASE), i, resource, token, reason, now)
+            lambda i: (int(Op.FORCE_RELEASE), i, resource, token, reason, now), resource
         )
         return bool(answer[1] == Status.OK)
 
@@ -218,7 +251,9 @@ class Queries(ABC):
                 limit=limit,
             )
         )
-        return records.audit_page(await self._request(asked))
+        return records.audit_page(
+            await self._request(asked, question.resource if question else None)
+        )
 
     async def audit_records(
         self, question: records.AuditQuestion | None = None, *, from_index: int = 1
@@ -309,6 +344,62 @@ class Queries(ABC):
         wanted = 0 if node_id is None else arguments.node_id(node_id)
         arguments.reason(reason)
         return await transfer.transfer_leader(self._request, wanted, reason)
+
+    # Shards
+
+    async def shards(self) -> values.Shards:
+        """Return the shards of the service. An unsharded cluster is a set of one."""
+        await self._placed()
+        router = self._router
+        await router.refresh(self._timeout_ms / 1_000)
+        if router.set is not None:
+            directory = router.set.directory
+            return values.shards_info(directory.set_id, directory.routes, router.home)
+        channel = router.channel(0)
+        if not channel.core.cluster_id:
+            await self._request(lambda i: (int(Op.NODE_STATUS), i), channel)
+        own = (channel.core.cluster_id, 0, tuple(channel.core.nodes.values()))
+        return values.shards_info("", [own], 0)
+
+    async def replace_shard(
+        self, number: int, *, old_cluster_id: str, cluster_id: str, reason: str
+    ) -> None:
+        """Give a shard's number to another cluster. The call is idempotent.
+
+        Another shard logs the change, and passes it on to the rest. Stop the old cluster first.
+
+        Args:
+            old_cluster_id: The cluster that has the number now, from `shards`.
+            cluster_id: The recovered or empty cluster that takes its place.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The set cannot make the change.
+        """
+        number = arguments.integer("number", number, 0, limits.SHARDS_MAX - 1)
+        arguments.reason(reason)
+        change = (number, old_cluster_id, cluster_id, reason)
+        await self._placed()
+        router = self._router
+        if router.count == 1:
+            raise ValueError("replace_shard: this cluster is not sharded")
+        router.check_shard(number)
+        others = [shard for shard in self._shards_of("") if shard != number]
+        if not others:
+            raise ValueError(f"replace_shard: shard {number} cannot replace itself; ask another")
+        *earlier, last = sorted(others, key=lambda shard: shard != router.home)
+
+        async def ask(shard: int) -> None:
+            await self._request(
+                lambda i: (int(Op.REPLACE_SHARD), i, *change), router.channel(shard)
+            )
+            await router.refresh(self._timeout_ms / 1_000, force=True)
+
+        for shard in earlier:
+            with contextlib.suppress(Unavailable):
+                await ask(shard)
+                return
+        await ask(last)
 
     # Cluster settings
 

@@ -1,7 +1,7 @@
 """The results of the client's queries."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any
 
@@ -210,6 +210,41 @@ def members_info(cluster_id: str, settled: bool, rows: tuple[Any, ...]) -> Membe
             for node_id, incarnation, peer, client, voter, behind, heard_ms, *_ in rows
         ),
     )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShardInfo:
+    """One shard of a set."""
+
+    number: int
+    """Its number, from 0."""
+    cluster_id: str
+    """Its cluster's ID, or "" if the set has not formed and the client has not met this shard."""
+    addresses: tuple[str, ...]
+    """Its members' client addresses. A set does not show them to a client behind a trusted proxy."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Shards:
+    """The shards of a service."""
+
+    set_id: str
+    """The set's ID, or "" if the cluster is unsharded or the set has not formed."""
+    shards: tuple[ShardInfo, ...]
+    """By number."""
+    connected: int
+    """The number of the shard that the client's endpoints first led to."""
+
+
+def shards_info(
+    set_id: str, routes: Iterable[tuple[str, int, Sequence[str]]], connected: int
+) -> Shards:
+    """Decode the routes of a hello."""
+    shards = tuple(
+        ShardInfo(number=number, cluster_id=cluster_id, addresses=tuple(addresses))
+        for number, (cluster_id, _, addresses) in enumerate(routes)
+    )
+    return Shards(set_id=set_id, shards=shards, connected=connected)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

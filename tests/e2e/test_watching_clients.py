@@ -52,7 +52,7 @@ def synced(watch):
 
 
 def has_connection(client):
-    return client._engine.client._watches._current is not None
+    return bool(client._engine.client._watches.lines.by_shard)
 
 
 def test_a_watch_begins_with_the_holders_and_resumes_from_a_cursor(client):
@@ -102,7 +102,7 @@ async def test_no_change_is_lost_or_repeated_when_the_node_of_a_watch_dies(clust
         watch = reader.watch(prefix="job:")
         assert [(await anext(watch)).kind for _ in range(2)] == ["reset", "synced"]
         workers = [asyncio.create_task(work(writer, name)) for name in tokens]
-        core, _ = reader._watches._current
+        core, _ = reader._watches.lines.by_shard[0]
         seen, killed = [], []
         for _ in range(2):
             seen += [await anext(watch) for _ in range(100)]

@@ -77,6 +77,18 @@ class ClientSession:
         self.asking.now_us = now_us
         self.asking.lost_connection(now_us)
 
+    def abandon(self, why: str, now_us: int) -> None:
+        """Lose every lock and end every call, because no connection will follow."""
+        self.disconnected(now_us)
+        for handle in self.handles:
+            self._leases.lose(handle, why, release_owed=False)
+        self._sessions.cluster_gone()
+        waiting, self._waiting = self._waiting, {}
+        for acquire in waiting:
+            acquire.cluster_gone()
+        self.asking.expire_all(now_us)
+        self.asking.tick(now_us)
+
     def received(self, leader_id: int, messages: list[Answer], now_us: int) -> None:
         """Handle the messages of one frame."""
         self.asking.now_us = now_us
@@ -253,6 +265,11 @@ class ClientSession:
     def busy(self) -> bool:
         """Whether any call is unfinished."""
         return len(self.asking) > 0
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether a caller or a lock depends on the connection, rather than only some cleanup."""
+        return self.asking.is_awaited or bool(self._waiting) or self._leases.holds_any
 
 
 __all__ = ["AcquireResult", "ClientSession", "SessionView"]

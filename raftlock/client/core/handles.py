@@ -84,6 +84,8 @@ class Handle:
     serial: int = 0
     """The number of the latest change of metadata that was sent."""
     forcing: Forcing | None = None
+    channel: Any = None
+    """The driver's note of which core the handle belongs to. No core reads it."""
 
     def __post_init__(self) -> None:
         self.known_ttl_us = self.ttl_us

@@ -52,6 +52,11 @@ class Leases:
         """The held handles, in the order of acquisition."""
         return list(self._held)
 
+    @property
+    def holds_any(self) -> bool:
+        """Whether any handle is held."""
+        return bool(self._held)
+
     def of_session(self, session_id: int) -> list[Handle]:
         """Return the handles that are tied to a session."""
         return [h for h in self._held if h.in_session and h.session == session_id]

@@ -261,6 +261,11 @@ class Calls:
         """Whether an attempt is in flight, and would be lost with the connection."""
         return len(self._attempts) > 0
 
+    @property
+    def is_awaited(self) -> bool:
+        """Whether any call has a caller, or a timeout. The others can linger for ever."""
+        return any(ask.until_us is not None or ask.on_rejected for ask in self._asks)
+
     def silence_us(self, now_us: int) -> int:
         """Return how long the node has been silent with an attempt in flight, or 0 if none is."""
         # The dict is in order of sending, so the first attempt is the oldest.
@@ -324,6 +329,12 @@ class Calls:
         for ask in list(self._asks):
             if ask.on_rejected is not None and not ask.over:
                 ask.on_rejected(ask, error)
+
+    def expire_all(self, now_us: int) -> None:
+        """Time out every call at the next `tick`."""
+        for ask in self._asks:
+            ask.until_us = now_us
+            self._reschedule(ask)
 
     # Time
 

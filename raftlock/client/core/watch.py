@@ -29,34 +29,19 @@ LEAVE_AFTER_US = 250_000
 TOO_OLD = "the node's version has no watches: upgrade the cluster"
 
 
-class Subscription:
-    """One watch, over any number of connections.
+class Changes:
+    """The changes that wait for a watch's reader. Any thread may use `take` and `cursor`."""
 
-    `take` and `cursor` may be used from another thread than the one that drives the session.
-    """
-
-    def __init__(self, name: str, *, prefix: bool, cursor: Cursor | None = None) -> None:
-        self.name = name
-        self.prefix = prefix
+    def __init__(self, cursor: str | None) -> None:
         self.on_ready: Callable[[], None] = lambda: None
         """Called when there are changes to take, or the watch is over."""
         self.backlog: deque[Change] = deque()
-        self.over = False
-        self.error: RaftlockError | None = None
-        """Why it is over, unless it was closed. An Unavailable has no message if no node answered."""
-        self.is_open = False
-        """Whether a node is serving it now."""
-        self.number = 0
-        """That of the latest attempt on this connection, or 0."""
-        self.opening: Call | None = None
-        self.ack_due = False
-        self.reader = WatchReader(cursor)
-        self._received = self._taken = None if cursor is None else str(cursor)
+        self._received = self._taken = cursor
 
     @property
     def cursor(self) -> str | None:
         """Where to resume after what has been taken, or None before the holders are complete."""
-        # Read before the backlog, which `add` extends first.
+        # Read before the backlog, which `put` extends first.
         received = self._received
         return self._taken if self.backlog else received
 
@@ -69,17 +54,40 @@ class Subscription:
         self._taken = change.cursor
         return change
 
+    def put(self, changes: list[Change], cursor: str | None) -> None:
+        """Queue changes. `cursor` follows them, and is None until the holders are complete."""
+        if not self.backlog:
+            self._taken = self._received
+        self.backlog.extend(changes)
+        if cursor is not None:
+            self._received = cursor
+        if changes:
+            self.on_ready()
+
+
+class Subscription(Changes):
+    """One watch of one cluster, over any number of connections."""
+
+    def __init__(self, name: str, *, prefix: bool, cursor: Cursor | None = None) -> None:
+        super().__init__(None if cursor is None else str(cursor))
+        self.name = name
+        self.prefix = prefix
+        self.over = False
+        self.error: RaftlockError | None = None
+        """Why it is over, unless it was closed. An Unavailable has no message if no node answered."""
+        self.is_open = False
+        """Whether a node is serving it now."""
+        self.number = 0
+        """That of the latest attempt on this connection, or 0."""
+        self.opening: Call | None = None
+        self.ack_due = False
+        self.reader = WatchReader(cursor)
+
     def add(self, event: Watched, cluster_id: str) -> None:
         """Queue an event's changes."""
         changes = [change_of(each, cluster_id) for each in self.reader.read(event, cluster_id)]
         self.ack_due |= bool(event.changes)
-        if not self.backlog:
-            self._taken = self._received
-        self.backlog.extend(changes)
-        if self.reader.cursor is not None:
-            self._received = str(self.reader.cursor)
-        if changes:
-            self.on_ready()
+        self.put(changes, None if self.reader.cursor is None else str(self.reader.cursor))
 
 
 class WatchSession(ClientSession):
@@ -99,6 +107,11 @@ class WatchSession(ClientSession):
     def wants_node(self) -> str | None:
         """None: any node serves watches, and the leader has enough to do."""
         return None
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether there is any watch."""
+        return bool(self.subscriptions)
 
     def watch(self, watch: Subscription, now_us: int, until_us: int | None = None) -> None:
         """Start a watch. It fails unless a node accepts it by `until_us`, and then resumes for ever."""

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.acquire import Acquire, by_strictness
-from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle
 from raftlock.client.core.results import AcquireResult
 from raftlock.client.deferred import values
@@ -18,8 +17,7 @@ from raftlock.client.errors import (
 )
 from raftlock.client.locking.nesting import Caller, Nesting
 from raftlock.client.locking.terms import Terms
-from raftlock.client.net.pending_calls import PendingCall, PendingCalls
-from raftlock.client.net.reconnect import Link
+from raftlock.client.net.pending_calls import PendingCall
 from raftlock.client.queries import Queries
 from raftlock_wire import limits
 from raftlock_wire.status import Status
@@ -34,17 +32,9 @@ _PLACE_LOST = (Status.SESSION_EXPIRED, Status.NOT_HELD)
 class Acquiring(Queries):
     """The part of AsyncClient that acquires. AsyncClient sets these attributes."""
 
-    _core: ClientSession
-    _link: Link
     _nesting: Nesting
-    _waiting: PendingCalls
     _owner: str
     _session_ttl_ms: int
-    _timeout_ms: int
-
-    @abstractmethod
-    def _check_open(self) -> None:
-        """Raise ClientClosed if the client is closed."""
 
     @abstractmethod
     def _give_back(self, handle: Handle) -> None:
@@ -73,6 +63,15 @@ class Acquiring(Queries):
         self._check_open()
         call = PendingCall()
         now_us = client_now_us()
+        # The server times the wait. This limit covers a cluster that does not respond.
+        limit_us = now_us + (wait_ms + self._timeout_ms) * 1_000
+        router = self._router
+        if not router.count:
+            await self._placed(limit_us)
+            now_us = client_now_us()
+        if router.set is not None and len(asked.claims) > 1:
+            router.set.check_together([claim[0] for claim in asked.claims])
+        channel = self._channel_of(asked.claims[0][0])
         wanted = Acquire(
             claims=asked.claims,
             owner=asked.owner or self._owner,
@@ -80,39 +79,41 @@ class Acquiring(Queries):
             ttl_ms=asked.ttl_ms or (self._session_ttl_ms if asked.min_hold_ms else 0),
             wait_ms=wait_ms,
             metadata=asked.metadata,
-            # The server times the wait. This limit covers a cluster that does not respond.
-            limit_us=now_us + (wait_ms + self._timeout_ms) * 1_000,
+            limit_us=limit_us,
             on_done=call.resolve,
             renews=asked.renew,
-            holding=self._nesting.holding(caller) if wait_ms else (),
+            holding=self._nesting.holding(caller, channel) if wait_ms else (),
             min_hold_ms=asked.min_hold_ms,
             enters_on_offer=asked.in_block and not asked.renews_first,
         )
-        self._core.acquire(wanted, now_us)
-        self._link.flush_soon()
+        channel.core.acquire(wanted, now_us)
+        channel.link.flush_soon()
         try:
-            await self._waiting.wait(call, (self._timeout_ms + wait_ms) / 1_000)
+            await self._waiting.wait(call, (limit_us - now_us) / 1e6)
             if not call.done and wanted.begun:
                 await self._waiting.wait(call, GIVE_UP_S)
         except asyncio.CancelledError:
             # The caller is gone. Release or cancel in the background, so no grant is orphaned.
             result = call.result
             if isinstance(result, AcquireResult) and result.handle is not None:
-                result.handle.hold = None
+                result.handle.hold, result.handle.channel = None, channel
                 self._give_back(result.handle)
             wanted.give_up(client_now_us())
-            self._link.flush()
+            channel.link.flush()
             raise
         if not call.done:
             if not wanted.begun:
                 wanted.give_up(client_now_us())
-                raise Unavailable(self._unreachable)
-            raise OutcomeUnknown(f"the acquire of {wanted.resource!r} timed out")
+                raise router.unreachable(channel)
+            late = OutcomeUnknown(f"the acquire of {wanted.resource!r} timed out")
+            raise router.explained(channel, late)
         answer: AcquireResult | RaftlockError = call.result
         if isinstance(answer, RaftlockError):
-            raise self._explained(answer)
+            raise router.explained(channel, answer)
         if answer.handle is None:
             self._check_open()
+        else:
+            answer.handle.channel = channel
         return answer
 
     async def _with_holder(self, wanted: Terms, result: AcquireResult) -> AcquireResult:
@@ -128,15 +129,3 @@ class Acquiring(Queries):
                             result, resource=resource, holder=info.owner, holder_token=info.token
                         )
         return result
-
-    def _explained(self, error: RaftlockError) -> RaftlockError:
-        """Replace an Unavailable without a message, from a request that was never sent."""
-        asked = str(error) or not isinstance(error, Unavailable)
-        return error if asked else Unavailable(self._unreachable)
-
-    @property
-    def _unreachable(self) -> str:
-        if self._link.wire is not None:
-            none = "the request timed out: the cluster has no leader or no quorum"
-            return self._core.why_no_session or none
-        return "; ".join(["no node could be reached in time", *self._link.failures.values()])

@@ -92,11 +92,12 @@ class Nesting:
         if not inside.by_name:
             del self._inside[caller]
 
-    def holding(self, caller: Caller) -> tuple[tuple[str, int], ...]:
-        """Return the grants of the caller's blocks: the innermost, if there are too many."""
+    def holding(self, caller: Caller, channel: object) -> tuple[tuple[str, int], ...]:
+        """Return the grants of the caller's blocks on one shard: the innermost, if there are too many."""
         if (inside := self._inside.get(caller)) is None:
             return ()
-        held = (h for h in reversed(inside.blocks) if h.state is HandleState.HELD and not h.frozen)
+        here = (h for h in reversed(inside.blocks) if h.channel is channel)
+        held = (h for h in here if h.state is HandleState.HELD and not h.frozen)
         return tuple((h.resource, h.token) for h in islice(held, CLAIMS_MAX))
 
     def settle(self, caller: Caller, terms: Terms, owner: str) -> Lock | AcquireResult | None:

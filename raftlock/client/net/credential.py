@@ -58,6 +58,17 @@ class Credential:
         """Whether the key expires, and there is a function to replace it."""
         return self._source is not None and self._good_until_s < math.inf
 
+    @property
+    def key(self) -> str | None:
+        """The key that was last used."""
+        return self._key
+
+    def adopt(self, other: Credential) -> None:
+        """Start with the key of another link, if a node has accepted it."""
+        if other._is_accepted:
+            self._key = self._latest = other._key
+            self._is_accepted, self._good_until_s = True, other._good_until_s
+
     async def current(self) -> str | None:
         """Return the key for a new connection."""
         if self._source is not None and _now_s() >= self._good_until_s:

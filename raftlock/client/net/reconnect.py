@@ -8,12 +8,12 @@ import contextlib
 import random
 import ssl
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from raftlock.client.access_keys import AccessKey
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
-from raftlock.client.errors import Unauthenticated, Unavailable
+from raftlock.client.errors import RaftlockError, Unauthenticated, Unavailable
 from raftlock.client.net.alarm import Alarm
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
 from raftlock.client.net.credential import Credential
@@ -22,6 +22,9 @@ from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import WireError
 from raftlock_wire.status import Status
+
+if TYPE_CHECKING:
+    from raftlock.client.sharding.shard_set import ShardSet
 
 RECONNECT_MIN_S, RECONNECT_MAX_S = 0.02, 0.5
 CONNECT_TIMEOUTS_S = (0.5, 1.0, CONNECT_TIMEOUT_S)
@@ -58,8 +61,18 @@ _NO_KEY = "access_key"
 NO_LEADER = "the node has no leader"
 
 
+class Guide(Protocol):
+    """What a link needs from its client. `Router` documents each member."""
+
+    set: ShardSet | None
+
+    def greeted(self, link: Link, endpoint: str, answer: tuple[Any, ...]) -> None: ...
+
+    def rejected(self, error: RaftlockError) -> None: ...
+
+
 class Link:
-    """Maintains a connection to the cluster, preferably to the leader, from `start` to `stop`."""
+    """Maintains a connection to one shard, preferably to the leader, from `start` to `stop`."""
 
     def __init__(
         self,
@@ -68,10 +81,14 @@ class Link:
         rng: random.Random,
         tls: ssl.SSLContext | None,
         access_key: AccessKey,
+        guide: Guide,
+        shard: int,
     ) -> None:
         self._core = core
+        self._guide = guide
+        self.shard = shard
         self._tls = tls
-        self._credential = Credential(access_key)
+        self.credential = Credential(access_key)
         self._endpoints = endpoints
         self._rng = rng
         self._dialer = Dialer()
@@ -83,6 +100,8 @@ class Link:
         """What `settle` waits for. `flush` sets it when no call is unfinished."""
         self._follow_from = 0.0
         self.wire: Connection | None = None
+        self.endpoint = ""
+        """Where `wire` leads."""
         self.failures: dict[str, str] = {}
         """The latest failure of each endpoint since a leader was last reached."""
         self._rejection: tuple[Any, ...] = ()
@@ -91,9 +110,14 @@ class Link:
         """The number of failed attempts since the first such rejection, including it."""
 
     @property
-    def started(self) -> bool:
-        """Whether the link is running."""
-        return self._runner is not None
+    def why_unreached(self) -> str:
+        """The message for a request that found no connection."""
+        return "; ".join(["no node could be reached in time", *self.failures.values()])
+
+    def leave_unless(self, cluster_id: str) -> None:
+        """Drop the connection if it is to another cluster, which this one has replaced."""
+        if self.wire is not None and self._core.cluster_id != cluster_id:
+            self.wire.abort()
 
     def start(self) -> None:
         """Start connecting, unless already started."""
@@ -121,7 +145,7 @@ class Link:
             await asyncio.wait({wire.lost}, timeout=SHUTDOWN_TIMEOUT_S)
             wire.abort()
         self._alarm.cancel()
-        self._credential.close()
+        self.credential.close()
 
     async def _run(self) -> None:
         """Stay connected: to the leader if it is known, otherwise to the next node in rotation."""
@@ -134,11 +158,11 @@ class Link:
             key = await self._key()
             # The membership may have changed since this client was configured. Once its endpoints
             # have all failed, also try the addresses that a node last reported.
-            known = (
-                self._endpoints
-                if tried < self._address_count(self._endpoints)
-                else self._all_known()
-            )
+            known = self._preferred()
+            if tried >= self._address_count(known):
+                known = self._all_known()
+                if self._guide.set is not None and self._core.is_needed:
+                    self._guide.set.survey_soon(key)
             if wanted is None and known[position % len(known)] == left:
                 # Skip the node just left: a stopped process accepts connections but never answers.
                 position += 1
@@ -148,12 +172,7 @@ class Link:
             timeout_s = self._connect_timeout_s(known, earlier)
             # Skip it only once, since it may be the only reachable node.
             follows, came_from, wanted, left = wanted is not None, left, None, ""
-            # A reported address may belong to another cluster: a restored copy reports those of its
-            # original. Only configured endpoints may lead to a new cluster, as they do after a
-            # restore in place.
-            learnt = follows or endpoint not in self._endpoints
-            cluster_id = self._core.cluster_id if learnt else None
-            wire = Connection(self._received, key, cluster_id)
+            wire = Connection(self._received, key, self._expected(endpoint, follows=follows))
             began, rejected, is_outdated = loop.time(), False, False
             try:
                 async with asyncio.timeout(timeout_s) as limit:
@@ -167,8 +186,9 @@ class Link:
                 check_hello(answer)
                 self._failed_count, self._rejection = 0, ()
                 self.failures.pop(endpoint, None)
+                self._guide.greeted(self, endpoint, answer)
                 self._adopt(wire, key, answer)
-                left = endpoint
+                left = self.endpoint = endpoint
                 wanted = await self._stay(endpoint, hello_s)
                 if self._core.leader_id:
                     tried = 0
@@ -182,7 +202,7 @@ class Link:
                 self.failures[endpoint] = f"{endpoint}: {error}"
             except Unauthenticated as error:
                 self.failures[endpoint] = f"{endpoint}: {error}"
-                is_outdated = self._credential.rejected()
+                is_outdated = self.credential.rejected()
                 if not is_outdated:
                     self._rejection, rejected = error.details, True
             finally:
@@ -205,23 +225,45 @@ class Link:
                 # requests.
                 wanted = came_from
                 self._follow_from = loop.time() + LEADER_UNREACHABLE_S
-            if loop.time() - began < FOLLOW_LEADER_S:
+            # Most endpoints of a set are other shards', and a pause after each would add up.
+            is_searching = self._guide.set is not None and not left and tried < len(known)
+            if loop.time() - began < FOLLOW_LEADER_S and not is_searching:
                 await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
                 pause_s = min(pause_s * 2, RECONNECT_MAX_S)
+
+    def _preferred(self) -> Sequence[str]:
+        shards = self._guide.set
+        return self._endpoints if shards is None else shards.directory.preferred(self.shard)
+
+    def _all_known(self) -> list[str]:
+        members = self._core.nodes.values()
+        if (shards := self._guide.set) is None:
+            return list(dict.fromkeys([*self._endpoints, *members]))
+        is_current = shards.directory.routes[self.shard].cluster_id == self._core.cluster_id
+        return shards.directory.addresses(self.shard, members if is_current else ())
+
+    def _expected(self, endpoint: str, *, follows: bool) -> str | None:
+        """Return the cluster ID for a hello, or None if the endpoint may lead to any cluster."""
+        if (shards := self._guide.set) is not None:
+            return shards.directory.routes[self.shard].cluster_id or None
+        # A reported address may belong to another cluster: a restored copy reports those of its
+        # original. Only configured endpoints may lead to a new cluster, as they do after a restore
+        # in place.
+        return self._core.cluster_id if follows or endpoint not in self._endpoints else None
 
     async def _key(self) -> str | None:
         """Return the key for the next connection, once there is one."""
         while True:
-            key = await self._credential.current()
+            key = await self.credential.current()
             self.failures.pop(_NO_KEY, None)
-            if self._credential.trouble:
-                self.failures[_NO_KEY] = self._credential.trouble
-            if not self._credential.is_missing:
+            if self.credential.trouble:
+                self.failures[_NO_KEY] = self.credential.trouble
+            if not self.credential.is_missing:
                 return key
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     def _adopt(self, wire: Connection, key: str | None, hello_answer: tuple[Any, ...]) -> None:
-        self._credential.accepted(key, hello_answer)
+        self.credential.accepted(key, hello_answer)
         self.wire = wire
         self._core.connected(hello_answer, client_now_us())
         self.flush()
@@ -229,7 +271,7 @@ class Link:
     async def _stay(self, endpoint: str, hello_s: float) -> str | None:
         """Use a node as `_use` does, through as many connections as the tokens' lifetimes require."""
         refreshing = None
-        if self._credential.can_be_refreshed:
+        if self.credential.can_be_refreshed:
             refreshing = asyncio.get_running_loop().create_task(self._refresh(endpoint))
         try:
             while True:
@@ -244,8 +286,8 @@ class Link:
 
     async def _refresh(self, endpoint: str) -> None:
         """Replace the connection before its token expires, but only with one that the node has accepted."""
-        while self._credential.can_be_refreshed:
-            key = await self._credential.successor()
+        while self.credential.can_be_refreshed:
+            key = await self.credential.successor()
             wire = Connection(self._received, key, self._core.cluster_id)
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -286,15 +328,13 @@ class Link:
         if not self._rejection:
             return
         self._failed_count += 1
-        untried = self._address_count(self._endpoints) - self._failed_count
+        untried = self._address_count(self._preferred()) - self._failed_count
         if untried == 0 or (untried < 0 and rejected):
-            trouble = (self._credential.trouble,) if self._credential.trouble else ()
+            trouble = (self.credential.trouble,) if self.credential.trouble else ()
             error = Unauthenticated(Status.UNAUTHENTICATED, self._rejection + trouble)
             self._core.rejected(error, client_now_us())
+            self._guide.rejected(error)
             self.flush()
-
-    def _all_known(self) -> list[str]:
-        return list(dict.fromkeys([*self._endpoints, *self._core.nodes.values()]))
 
     async def _use(self, wire: Connection, endpoint: str, hello_s: float) -> str | None:
         """Use a connection until it is lost, or its node is silent, leaderless or a follower.

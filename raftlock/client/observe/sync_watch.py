@@ -1,6 +1,7 @@
 """The synchronous client's watch."""
 
 import os
+from collections.abc import Callable
 from typing import Self
 
 from raftlock.client.core.changes import Change
@@ -16,18 +17,11 @@ class SyncWatch(BaseWatch):
     referenced. Ctrl-C during a wait for the next change loses nothing.
     """
 
-    def __init__(
-        self,
-        engine: Engine,
-        client: object,
-        name: str | None,
-        prefix: str | None,
-        cursor: str | None,
-    ) -> None:
+    def __init__(self, engine: Engine, client: object, open_watch: Callable[[], Watch]) -> None:
         """Internal: use `Client.watch`."""
 
         async def opened() -> Watch:
-            return engine.client.watch(name, prefix=prefix, cursor=cursor)
+            return open_watch()
 
         self._client = client
         """Keeps the client from being garbage-collected while the program has its watch."""

@@ -1,160 +1,66 @@
-"""The asyncio client's watches, and the connection that they share."""
+"""The asyncio client's watches."""
 
-import asyncio
-import contextlib
-import os
-import random
-import ssl
-from collections.abc import Sequence
 from typing import NoReturn, Self
 
 from raftlock.client import arguments
-from raftlock.client.access_keys import AccessKey
-from raftlock.client.clock import client_now_us
 from raftlock.client.core.changes import Change
-from raftlock.client.core.watch import Subscription, WatchSession
-from raftlock.client.errors import ClientClosed, Unavailable
-from raftlock.client.net.reconnect import Link
+from raftlock.client.errors import ClientClosed
+from raftlock.client.net.router import Router
+from raftlock.client.observe.feed import Feed, Lines, Wanted
+from raftlock.client.observe.merger import cursors_in
 from raftlock_wire import limits
-from raftlock_wire.watching import Cursor
 
 
-def subscription(name: str | None, prefix: str | None, cursor: str | None) -> Subscription:
+def _wanted(name: str | None, prefix: str | None, cursor: str | None, shard: int | None) -> Wanted:
     """Validate the arguments of `watch`. Raise ValueError."""
     if (name is None) == (prefix is None):
         raise ValueError('watch: pass either a name or a prefix; prefix="" matches all names')
-    if cursor is not None and not isinstance(cursor, str):
-        raise ValueError(f"cursor: {cursor!r} is not a string")
-    after = None if cursor is None else arguments.checked(lambda: Cursor.parse(cursor, "cursor"))
+    if cursor is not None:
+        if not isinstance(cursor, str):
+            raise ValueError(f"cursor: {cursor!r} is not a string")
+        cursor = ",".join(map(str, arguments.checked(cursors_in, cursor)))
     if name is not None:
-        return Subscription(arguments.resource(name), prefix=False, cursor=after)
+        return Wanted(arguments.resource(name), False, cursor, shard)
     if not isinstance(prefix, str):
         raise ValueError(f"prefix: {prefix!r} is not a string")
     arguments.utf8("prefix", prefix)
     if len(prefix.encode()) > limits.RESOURCE_SIZE_MAX:
         raise ValueError(f"prefix: must be 0 to {limits.RESOURCE_SIZE_MAX} bytes of UTF-8")
-    return Subscription(arguments.plain(prefix), prefix=True, cursor=after)
+    return Wanted(arguments.plain(prefix), True, cursor, shard)
 
 
 class Watches:
-    """All watches of one client. Their connection exists only while there are any."""
+    """All watches of one client."""
 
-    def __init__(
-        self,
-        endpoints: Sequence[str],
-        rng: random.Random,
-        tls: ssl.SSLContext | None,
-        access_key: AccessKey,
-        timeout_ms: int,
-    ) -> None:
-        self._endpoints = endpoints
-        self._rng = rng
-        self._tls = tls
-        self._access_key = access_key
+    def __init__(self, router: Router, timeout_ms: int) -> None:
+        self._router = router
         self._timeout_ms = timeout_ms
-        self._current: tuple[WatchSession, Link] | None = None
-        self._stopping: set[asyncio.Task[None]] = set()
+        self.lines = Lines(router)
+        self._feeds: dict[Feed, None] = {}
         self._closed = False
+        router.on_recount = self._recounted
 
-    def open(self, name: str | None, prefix: str | None, cursor: str | None) -> Watch:
-        """Start a watch. Raise ValueError."""
-        watch = subscription(name, prefix, cursor)
+    def open(
+        self, name: str | None, prefix: str | None, cursor: str | None, shard: int | None
+    ) -> Watch:
+        """Start a watch, of one shard or of all that it concerns. Raise ValueError."""
+        wanted = _wanted(name, prefix, cursor, shard)
         if self._closed:
             raise ClientClosed("the client is closed")
-        if self._current is None:
-            core = WatchSession(self._rng)
-            endpoints = self._rng.sample(self._endpoints, len(self._endpoints))
-            self._current = core, Link(core, endpoints, self._rng, self._tls, self._access_key)
-        core, link = self._current
-        feed = Feed(watch, core, link)
-
-        def ready() -> None:
-            feed.wake()
-            if watch.over and not core.subscriptions:
-                self._disconnect()
-
-        watch.on_ready = ready
-        now_us = client_now_us()
-        core.watch(watch, now_us, now_us + self._timeout_ms * 1_000)
-        link.start()
-        link.flush_soon()
+        feed = Feed(wanted, self._router, self.lines, self._feeds)
+        feed.start(self._timeout_ms)
         return Watch(feed)
 
-    def _disconnect(self) -> None:
-        if self._current is not None:
-            (_, link), self._current = self._current, None
-            stopping = asyncio.get_running_loop().create_task(link.stop())
-            self._stopping.add(stopping)
-            stopping.add_done_callback(self._stopping.discard)
-
-    async def close(self) -> None:
-        """End every watch, and close the connection."""
-        self._closed = True
-        if self._current is not None:
-            core, _ = self._current
-            for watch in list(core.subscriptions):
-                core.unwatch(watch, client_now_us())
-        if self._stopping:
-            await asyncio.wait(self._stopping)
-
-
-class Feed:
-    """One watch on its event loop. The loop refers only to this, so a Watch can be freed."""
-
-    def __init__(self, watch: Subscription, core: WatchSession, link: Link) -> None:
-        self.watch = watch
-        self.closed = False
-        """Whether the reader has closed it. What is left of the backlog is then not shown."""
-        self._core = core
-        self._link = link
-        self._loop = asyncio.get_running_loop()
-        self._pid = os.getpid()
-        self._ready = asyncio.Event()
-
-    def wake(self) -> None:
-        """Wake the readers."""
-        self._ready.set()
-
-    async def wait(self) -> None:
-        """Wait for a change, or the end of the watch. It takes nothing, so it is safe to cancel."""
-        if asyncio.get_running_loop() is not self._loop:
-            raise RuntimeError("this watch belongs to the event loop of its client")
-        if not self.watch.over:
-            self._core.advance(self.watch, client_now_us())
-            self._link.flush_soon()
-        while not (self.watch.backlog or self.watch.over):
-            self._ready.clear()
-            await self._ready.wait()
-
-    def take(self) -> Change | None:
-        """Return the next change, if there is one. Any thread may call this."""
-        return None if self.closed else self.watch.take()
-
-    def has_ended(self) -> bool:
-        """Return whether no more changes will come. Raise the error that ended the watch."""
-        if self.closed:
-            return True
-        if not self.watch.over or self.watch.backlog:
-            return False
-        error = self.watch.error
-        if isinstance(error, Unavailable) and not str(error):
-            failures = self._link.failures.values()
-            raise Unavailable("; ".join(["no node could be reached in time", *failures]))
-        if error is not None:
-            raise error
-        return True
+    def _recounted(self) -> None:
+        self.lines.by_shard.clear()
+        for feed in list(self._feeds):
+            feed.place_again()
 
     def close(self) -> None:
-        """End the watch without blocking. Any thread, and a finalizer, may call this."""
-        self.closed = True
-        if not self.watch.over and os.getpid() == self._pid:
-            with contextlib.suppress(RuntimeError):  # The loop is closed.
-                self._loop.call_soon_threadsafe(self._unwatch)
-
-    def _unwatch(self) -> None:
-        self._core.unwatch(self.watch, client_now_us())
-        if self._core.subscriptions:
-            self._link.flush_soon()
+        """End every watch."""
+        self._closed = True
+        for feed in list(self._feeds):
+            feed.end()
 
 
 class BaseWatch:
@@ -179,12 +85,12 @@ class BaseWatch:
     @property
     def cursor(self) -> str | None:
         """Pass it to `watch` to continue after the changes taken so far. None until `synced`."""
-        return self._feed.watch.cursor
+        return self._feed.changes.cursor
 
     @property
     def connected(self) -> bool:
-        """Whether a node is serving the watch. If not, it is being resumed, and changes come late."""
-        return self._feed.watch.is_open
+        """Whether a node of each of its shards serves the watch. If not, it is being resumed, and changes come late."""
+        return self._feed.is_open
 
     def close(self) -> None:
         """End the watch, and any loop over it. It does not block, and any thread may call it."""

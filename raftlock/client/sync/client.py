@@ -41,9 +41,9 @@ _mutex = unpatched("_thread", "RLock")()
 class Client(SyncQueries):
     """A thread-safe client for programs that do not use asyncio.
 
-    It connects on first use and keeps one connection and one session. A background thread renews
-    the locks and watches their deadlines. After a fork, or when it is unpickled, the client opens a
-    connection and a session of its own.
+    It connects on first use and keeps one connection and one session for each shard that it uses.
+    A background thread renews the locks and watches their deadlines. After a fork, or when it is
+    unpickled, the client opens connections and sessions of its own.
 
     Example:
         from raftlock.client import Client
@@ -55,6 +55,8 @@ class Client(SyncQueries):
     _engine: Engine | None = None
     _closed = False
     _is_copy = False
+    _whole: Client | None = None
+    """In a result of `shard`: the client that it stands for, which has the engine."""
 
     def __init__(
         self,
@@ -154,6 +156,9 @@ class Client(SyncQueries):
         Locks that could not be released by then are left to expire. It is safe to call from
         `__del__`.
         """
+        if self._whole is not None:
+            self._whole.close(timeout=timeout)
+            return
         if sys.is_finalizing():
             # The background thread no longer runs, and the exit handler has released what it could.
             return
@@ -168,6 +173,8 @@ class Client(SyncQueries):
         engine = self._engine
         if engine is not None and engine.pid == os.getpid():
             return engine
+        if self._whole is not None:
+            return self._whole._running()
         if not (self._closed or sys.is_finalizing()):
             client = self._make()
             with _mutex:
@@ -255,7 +262,7 @@ class Client(SyncQueries):
     async def _taken(
         self, engine: Engine, wanted: Terms, caller: Caller, kind: type[SyncLock]
     ) -> SyncLock | AcquireResult:
-        result = await engine.client.take(wanted, caller)
+        result = await self._on(engine).take(wanted, caller)
         # Create it on the loop, so that it is listening before a loss can be reported.
         return kind(engine, result, self) if isinstance(result, Lock) else result
 
@@ -286,8 +293,9 @@ class Client(SyncQueries):
     ) -> SyncWatch:
         """Return an iterator of the changes of one lock, or of all locks under a prefix.
 
-        It begins with the current holders, and then yields each `Change` once, in log order. If its
-        node fails, it resumes on another by itself. A watch shows the past, so it proves no ownership.
+        It begins with the current holders, and then yields each `Change` once, in the order of its
+        shard's log. If its node fails, it resumes on another by itself. A watch shows the past, so it
+        proves no ownership.
 
         Args:
             name: The lock's name.
@@ -300,13 +308,29 @@ class Client(SyncQueries):
         """
         from raftlock.client.observe.sync_watch import SyncWatch
 
-        return SyncWatch(self._running(), self, name, prefix, cursor)
+        engine = self._running()
+        return SyncWatch(
+            engine, self, partial(self._on(engine).watch, name, prefix=prefix, cursor=cursor)
+        )
 
     def election(self, name: str) -> SyncElection:
         """Return the election on the lock `name`, to campaign in it or to find its leader."""
         from raftlock.client.observe.sync_election import SyncElection
 
         return SyncElection(self, name)
+
+    # Shards
+
+    def shard(self, number: int) -> Self:
+        """Return this client confined to one shard, as administration and the audit log need.
+
+        Its lists and watches cover that shard alone, and another shard's name raises ValueError. It
+        shares this client's connections and locks, so closing either closes both.
+        """
+        view = object.__new__(type(self))
+        vars(view).update(vars(self), _whole=self._whole or self, _engine=None)
+        view._shard = arguments.integer("shard", number, 0, limits.SHARDS_MAX - 1)
+        return view
 
 
 def _give_back(result: SyncLock | AcquireResult) -> None:

@@ -15,6 +15,9 @@ from raftlock_wire import limits
 class SyncQueries(ABC):
     """The methods of Client that need only `_running`."""
 
+    _shard: int | None = None
+    """The shard that this client is confined to."""
+
     @abstractmethod
     def _running(self) -> Engine:
         """Return this process's engine, starting it if necessary. Raise ClientClosed."""
@@ -72,6 +75,9 @@ class SyncQueries(ABC):
         With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
         includes its offers and waiters, each under its first name only. Locks are fetched in pages
         of up to 1,000. Each page is consistent, but the table may change between pages.
+
+        It covers all shards, and fails if one that it needs does not answer. A session belongs to
+        one shard, so list it with `shard(n).list(session=...)`.
         """
         return self._ask(
             lambda client: client.list(
@@ -90,7 +96,7 @@ class SyncQueries(ABC):
     ) -> Iterator[builtins.list[values.LockInfo]]:
         """Yield the result of `list` one page at a time. A page may be empty."""
         engine = self._running()
-        pages = engine.client.list_pages(
+        pages = self._on(engine).list_pages(
             prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale
         )
 
@@ -224,6 +230,33 @@ class SyncQueries(ABC):
         """
         return self._ask(lambda client: client.transfer_leader(node_id, reason=reason))
 
+    # Shards
+
+    def shards(self) -> values.Shards:
+        """Return the shards of the service. An unsharded cluster is a set of one."""
+        return self._ask(lambda client: client.shards())
+
+    def replace_shard(
+        self, number: int, *, old_cluster_id: str, cluster_id: str, reason: str
+    ) -> None:
+        """Give a shard's number to another cluster. The call is idempotent.
+
+        Another shard logs the change, and passes it on to the rest. Stop the old cluster first.
+
+        Args:
+            old_cluster_id: The cluster that has the number now, from `shards`.
+            cluster_id: The recovered or empty cluster that takes its place.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The set cannot make the change.
+        """
+        self._ask(
+            lambda client: client.replace_shard(
+                number, old_cluster_id=old_cluster_id, cluster_id=cluster_id, reason=reason
+            )
+        )
+
     # Cluster settings
 
     def settings(self) -> dict[str, int | str]:
@@ -252,4 +285,7 @@ class SyncQueries(ABC):
 
     def _ask[Value](self, ask: Callable[[AsyncClient], Coroutine[Any, Any, Value]]) -> Value:
         engine = self._running()
-        return engine.run(lambda: ask(engine.client))
+        return engine.run(lambda: ask(self._on(engine)))
+
+    def _on(self, engine: Engine) -> AsyncClient:
+        return engine.client if self._shard is None else engine.client.shard(self._shard)

@@ -258,8 +258,8 @@ def client_of(*nodes: FarNode, others: Iterable[FarNode] = ()) -> AsyncClient:
     """
     endpoints = [node.endpoint for node in nodes]
     client = AsyncClient(endpoints)
-    client._link._endpoints = endpoints
-    client._link._dialer = _Network([*nodes, *others])  # type: ignore[assignment]
+    client._router.first.link._endpoints = endpoints
+    client._router.first.link._dialer = _Network([*nodes, *others])  # type: ignore[assignment]
     return client
 
 

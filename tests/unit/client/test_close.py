@@ -91,7 +91,7 @@ async def test_a_closed_client_does_not_say_that_it_let_a_lock_go(node: FakeNode
     left.release_later()
 
     assert (left.held, node.seen(Op.RELEASE)) == (True, [])
-    assert not client._link._alarm.is_set
+    assert not client._router.first.link._alarm.is_set
 
 
 async def test_a_body_may_close_its_own_client(node: FakeNode) -> None:
@@ -117,7 +117,7 @@ async def test_closing_waits_for_the_next_connection(node: FakeNode) -> None:
     client.start()
     assert await client.acquire("r", ttl=3_600) is not None
     node.hang_up()
-    while client._link.wire is not None:
+    while client._router.first.link.wire is not None:
         await asyncio.sleep(0)
     await client.close(timeout=60)
 

@@ -12,7 +12,7 @@ from raftlock.client.clock import client_now_us
 from raftlock.client.core import acquire
 from raftlock.client.locking import acquiring
 from raftlock.client.locking import lock as lock_module
-from raftlock.client.net import reconnect
+from raftlock.client.net import reconnect, router, routing
 from raftlock_wire.messages import Op
 from tests.unit.client.fake_node import FakeNode
 
@@ -53,7 +53,7 @@ def node(monkeypatch):
 def stall(monkeypatch):
     """Return a function that moves the client's clock past the end of an offer."""
     ahead_us = [0]
-    for module in (acquiring, async_client, reconnect, lock_module):
+    for module in (acquiring, async_client, reconnect, router, routing, lock_module):
         monkeypatch.setattr(module, "client_now_us", lambda: client_now_us() + ahead_us[0])
     return lambda: ahead_us.__setitem__(0, 101_000_000)
 
@@ -76,9 +76,9 @@ async def test_only_a_plain_async_block_enters_on_an_offer(node, kind):
 
 def watch_handles(monkeypatch):
     """Return a list that gets, for each new handle, whether it is an offer."""
-    offers, add = [], async_client.ClientSession.add_handle
+    offers, add = [], router.ClientSession.add_handle
     monkeypatch.setattr(
-        async_client.ClientSession,
+        router.ClientSession,
         "add_handle",
         lambda core, handle: (offers.append(handle.offer), add(core, handle)),
     )

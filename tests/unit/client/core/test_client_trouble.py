@@ -205,7 +205,7 @@ async def test_an_acquire_that_was_never_sent_says_which_node_was_tried() -> Non
     async with AsyncClient([gone.endpoint], request_timeout=0.5) as client:
         assert await client.acquire("warm") is not None
         gone.close()
-        while client._link.wire is not None:
+        while client._router.first.link.wire is not None:
             await asyncio.sleep(0.01)
         with pytest.raises(Unavailable, match=f"could be reached in time; .*{gone.endpoint}"):
             await client.acquire("r")

@@ -49,7 +49,7 @@ class Issuing(FarNode):
 
     def client(self):
         client = client_of(self)
-        client._link._credential = credential.Credential(self.function)
+        client._router.first.link.credential = credential.Credential(self.function)
         return client
 
 
@@ -58,9 +58,9 @@ def test_a_connection_is_left_only_for_one_that_the_node_has_accepted():
 
     async def main():
         async with node.client() as client:
-            lock, first = await client.acquire("r", ttl=1), client._link.wire
+            lock, first = await client.acquire("r", ttl=1), client._router.first.link.wire
             await asyncio.sleep(65)
-            assert (node.sent, client._link.wire) == (["one", "bad"], first)
+            assert (node.sent, client._router.first.link.wire) == (["one", "bad"], first)
             await asyncio.sleep(10)
             assert (node.sent, first.lost.done(), lock.held) == (["one", "bad", "two"], True, True)
 

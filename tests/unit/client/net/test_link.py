@@ -60,7 +60,7 @@ def test_a_node_that_was_stopped_is_left_soon(hello_s: float) -> None:
 
     async def main() -> float:
         async with client_of(node) as client:
-            while client._link.wire is None:
+            while client._router.first.link.wire is None:
                 await asyncio.sleep(0.001)
             node.round_trip_s = 0.001
             await client.check("r", 1)

@@ -1,0 +1,1 @@
+"""What only the clients of a sharded service need. The others never import it."""
