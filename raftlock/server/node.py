@@ -7,12 +7,14 @@ effects.
 import asyncio
 import logging
 import random
+import ssl
 import time
 from collections.abc import Callable
 from typing import Any
 
 from raftlock.gateways.http.server import HttpServer
 from raftlock.gateways.ports import ClientPort
+from raftlock.gateways.shards.inbound import Channel, InboundLinks
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.raft import Diverged, RolledBack
 from raftlock.replica import handshake
@@ -90,6 +92,7 @@ class Node:
         self._shards: ShardExchange | None = None
         self._identifier = Identifier(self.certificates.to_members, self.wake)
         self._client_listener = ClientListener(self)
+        self._links = InboundLinks(self)
         self.meter = Meter()
         self._elections = Elections()
         self._membership: Membership | None = None
@@ -165,6 +168,7 @@ class Node:
                 await self._http.stop()
             await self._peers.stop()
             self._peer_listener.close()
+            self._links.close()
             if self._disk is not None and self._failure is None:
                 self._disk.stop()
             if self.audit_threads is not None:
@@ -419,7 +423,7 @@ class Node:
     def _count(self, port: ClientPort, change: int) -> None:
         if isinstance(port, Connection):
             self.descriptors.clients += change
-        else:
+        elif not isinstance(port, Channel):
             self.descriptors.http_requests += change
 
     def refusal(self) -> tuple[str, str]:
@@ -487,6 +491,16 @@ class Node:
     def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
         """Answer the leader of another shard. Raise BadFrame."""
         return handshake.ShardTell(b"") if self._shards is None else self._shards.answer(ask)
+
+    def route_asked(
+        self, connection: Connection, ask: handshake.RouteAsk
+    ) -> handshake.Refusal | None:
+        """Answer the gateway of another shard, and take over its connection unless it is refused."""
+        return self._links.accept(connection, ask)
+
+    def member_tls(self) -> ssl.SSLContext | None:
+        """Return the context for connecting to a peer port."""
+        return self.certificates.to_members()
 
     def peer_lost(self, peer: NodeId) -> None:
         """Tell the replica that a connection to or from a peer was lost."""

@@ -75,6 +75,7 @@ EVENTS = {
     "disk_has_room": "The WAL has space again.",
     "request": "Debug level: a frame of requests was received or forwarded.",
     "http_request": "Debug level: an HTTP request was answered.",
+    "shard_unreachable": "An HTTP request or the web page needs another `shard`, and none of its nodes can be reached on the peer port. Rate-limited.",
     "http_refused": "An HTTP request was refused. `reason` is `overloaded` or `host`. Rate-limited.",
     "http_failed": "A bug in an HTTP handler. The client got status 500 with the `request_id`.",
     "failed": "The node exits because of a bug, a disk error or an unusable data directory.",

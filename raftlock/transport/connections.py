@@ -189,6 +189,15 @@ class Connection(FramedProtocol, Proxied):
         self.address = address_text(transport)
         self.principal = shown_name(transport)
 
+    def hand_over(
+        self, handler: ConnectionHandler, *, frame_size_max: int, close_backlog_size: int
+    ) -> None:
+        """Give an open connection to another handler, with other limits. The present one hears no more of it."""
+        self._handler = handler
+        self.frame_size_max = frame_size_max
+        self._close_backlog_size = close_backlog_size
+        handler.connected(self)
+
     def given_up(self) -> None:
         """Report the connection as lost, after the attempt to connect was abandoned.
 

@@ -439,6 +439,15 @@ class Period(Record, kw_only=True):
     """What was out of space at its end, as in NODE_STATUS."""
 
 
+class ShardPeriod(Period, kw_only=True):
+    """The same in a set of shards, with what the other shards' nodes cannot read from their own tables."""
+
+    grants: int | None = None
+    locks: int | None = None
+    """At its end, as is `waiters`."""
+    waiters: int | None = None
+
+
 class MembersAndActivity(MemberList, kw_only=True):
     activity: Sequence[Period]
     """Consecutive periods, the latest last."""

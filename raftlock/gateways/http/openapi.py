@@ -65,6 +65,11 @@ _STALE = _query(
     {"type": "boolean"},
     "Read this node's own state, even without a leader. The result may be out of date: see ageMs.",
 )
+_SHARD = _query(
+    "shard",
+    {"type": "integer", "minimum": 0, "maximum": limits.SHARDS_MAX - 1},
+    "Ask only this shard. A cluster that is not sharded is shard 0.",
+)
 _PAGE = (
     _query("cursor", {"type": "string", "maxLength": limits.CURSOR_SIZE_MAX}, "The cursor from the previous page."),
     _query("limit", {"type": "integer", "minimum": 1, "maximum": limits.LIST_PAGE_MAX}, "Maximum entries per page; the default is 100."),
@@ -75,6 +80,7 @@ _WATCH = (
     _query("prefix", {"type": "string", "maxLength": limits.RESOURCE_SIZE_MAX}, "Watch the locks whose names start with this, or all if it is empty."),
     _query("after", {"type": "string"}, "Resume after the event with this id."),
     {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"}, "description": "The same as after, which it overrides."},
+    _SHARD,
 )  # fmt: skip
 _EVENTS = {
     "200": {
@@ -82,6 +88,7 @@ _EVENTS = {
         "content": {"text/event-stream": {"schema": _ref("Event")}},
     }
 }
+_PLACE = r"[0-9]{1,16}(\.[0-9]{1,16})?"
 _RECORDS = (
     _query("resource", NAME, "Only records of this lock."),
     _query("prefix", NAME, "Only records of locks whose names start with this."),
@@ -90,8 +97,9 @@ _RECORDS = (
     _query("operation", {"enum": list(OPERATIONS)}, "Only records of this operation."),
     _query("since", {"type": "string"}, "Start time (inclusive): a timestamp such as 2026-11-25T13:00:00Z, or an age such as 90s, 2h or 7d."),
     _query("until", {"type": "string"}, "End time (exclusive), in the same format. It must be later than `since`."),
-    _query("from", {"type": "string", "pattern": "^[0-9]{1,16}(\\.[0-9]{1,16})?$"}, "Where to start: the `nextFrom` of the previous page."),
+    _query("from", {"type": "string", "pattern": f"^{_PLACE}(,{_PLACE})*$"}, "Where to start: the `nextFrom` of the previous page."),
     _query("limit", {"type": "integer", "minimum": 1, "maximum": limits.AUDIT_PAGE_MAX}, "Maximum records per page; the default is 100."),
+    _SHARD,
 )  # fmt: skip
 _KEY = {
     "name": "Idempotency-Key",
@@ -103,7 +111,8 @@ _KEY = {
         "pattern": "^[!-~]+$",
     },
     "description": "Makes the request safe to retry, on any node, for 60 s after the last attempt. "
-    "A retry gets the same outcome, even if that was a refusal, so use a new key for each new acquire.",
+    "A retry gets the same outcome, even if that was a refusal, so use a new key for each new acquire. "
+    "Each shard remembers its own keys: with a name of another shard, the same key is a new acquire.",
 }
 _RESOURCE = {
     "name": "resource",
@@ -120,7 +129,7 @@ def document() -> dict[str, Any]:
     locks = "/api/v1/locks"
     return {
         "openapi": "3.1.0",
-        "info": {"title": "raftlock", "version": package_version(), "description": "A replicated lock service. Any node accepts any request and forwards it to the leader. In a request body, null counts as absent. Errors are RFC 9457 problem details."},
+        "info": {"title": "raftlock", "version": package_version(), "description": "A replicated lock service. Any node accepts any request and forwards it to the leader of the name's shard. In a request body, null counts as absent. Errors are RFC 9457 problem details."},
         "paths": {
             f"{locks}/acquire": _post(
                 "acquire", "Acquire a lock, a share of one, or several", "Acquire", _answers("Granted", 409, 422, *_WRITE), _KEY
@@ -145,6 +154,7 @@ def document() -> dict[str, Any]:
                 _query("owner", {"type": "string", "maxLength": limits.RESOURCE_SIZE_MAX}, "Only locks of this owner. Cannot be combined with prefix."),
                 _query("show", {"enum": list(LISTS), "default": "oldest"}, "oldest: by prefix, only the oldest holder of each name. holders: every holder, with its claim. waiters: the waiters of an owner."),
                 *_PAGE,
+                _SHARD,
             ),
             "/api/v1/leaders/{resource}": _get(
                 "leader", "Show the leader of an election", _answers("Leader", 404, *_READ), _RESOURCE, _STALE
@@ -153,11 +163,11 @@ def document() -> dict[str, Any]:
                 "watch", "Watch a lock or a prefix", _answers("Event", *_READ) | _EVENTS, *_WATCH
             ),
             "/api/v1/audit": _get(
-                "records", "Read this node's audit log, oldest first", _answers("Records", 404, *_READ), *_RECORDS
+                "records", "Read the audit log of this node, and of one node in each other shard, oldest first", _answers("Records", 404, *_READ), *_RECORDS
             ),
             "/healthz": _get("healthz:", "Liveness probe", _answers("Health")),
             "/readyz": _get("readyz:", "Readiness probe", _answers("Health", 503)),
-            "/statusz": _get("statusz:", "Show this node's status", _answers("Status", 403)),
+            "/statusz": _get("statusz:", "Show the status of this node, or of a node of another shard", _answers("Status", *_READ), _SHARD),
             "/metrics": _get("metrics", "Prometheus metrics", plain | {k: v for k, v in _answers("Health", 404).items() if k != "200"}),
             "/api/v1/openapi.json": _get("document", "This OpenAPI document", _answers("Health", 403)),
         },

@@ -6,8 +6,8 @@ from typing import Protocol
 
 from raftlock.gateways.http.guard import ConnectionLimit
 from raftlock.gateways.http.hosts import HostSettings
-from raftlock.gateways.ports import LocalNode, Priority
-from raftlock.replica.replica import Replica
+from raftlock.gateways.ports import Priority
+from raftlock.gateways.shards.router import RouterHost
 from raftlock.telemetry.exposition import Samples
 from raftlock.telemetry.histogram import Histogram
 from raftlock.transport.hosts import Networks
@@ -19,6 +19,14 @@ class HttpSettings(HostSettings, Protocol):
     @property
     def node_id(self) -> int:
         """Return the node's ID."""
+
+    @property
+    def shard(self) -> int:
+        """Return the number of the node's shard."""
+
+    @property
+    def shard_count(self) -> int:
+        """Return the number of shards, which is 1 for a cluster that is not sharded."""
 
     @property
     def metrics(self) -> str:
@@ -48,7 +56,7 @@ class DiskTimes(Protocol):
     syncs: Histogram
 
 
-class HttpHost(LocalNode, Protocol):
+class HttpHost(RouterHost, Protocol):
     """The node as the HTTP gateway sees it."""
 
     @property
@@ -58,14 +66,6 @@ class HttpHost(LocalNode, Protocol):
     @property
     def descriptors(self) -> ConnectionBudget:
         """Return the limits on connections and requests."""
-
-    @property
-    def cluster_id(self) -> str:
-        """Return the cluster's ID, or "" while the node has none."""
-
-    @property
-    def replica(self) -> Replica | None:
-        """Return the replica, or None while the node has no cluster."""
 
     @property
     def runner(self) -> DiskTimes | None:
@@ -85,9 +85,6 @@ class HttpHost(LocalNode, Protocol):
 
     def samples(self) -> Samples:
         """Return the node's metrics, apart from the gateway's own."""
-
-    def warn(self, event: str, **fields: object) -> None:
-        """Log a rate-limited warning."""
 
     def count_http_refusal(self, reason: str) -> None:
         """Count a refused or dropped connection."""

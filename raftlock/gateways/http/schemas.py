@@ -183,9 +183,11 @@ _EVENT = {
     **_SHOWN_TERMS,
 }
 
+_SHARD = {**_COUNT, "description": "The shard's number. Only a set of shards states it."}
 _RECORD = {
     "type": "object",
     "properties": {
+        "shard": _SHARD,
         "index": {"type": "integer", "minimum": 1},
         "position": {"type": "integer", "minimum": 0},
         "time": {"type": "string"},
@@ -194,6 +196,33 @@ _RECORD = {
     },
     "required": ["index", "position", "time", "operation", "status"],
     "description": "An audit record. docs/audit.md describes all its fields.",
+}
+_COVERAGE = {
+    "appliedIndex": {
+        "type": "integer",
+        "minimum": 0,
+        "description": "The last log entry that this node had applied. Its records appear within a second.",
+    },
+    "oldest": {
+        **_object(
+            {
+                "index": {"type": "integer", "minimum": 1},
+                "time": {"type": "string", "format": "date-time"},
+            }
+        ),
+        "type": ["object", "null"],
+        "description": "The oldest record on this node. An empty page says nothing about earlier times.",
+    },
+    "spans": {
+        "type": "array",
+        "items": {
+            "type": "array",
+            "items": {"type": "integer"},
+            "minItems": 2,
+            "maxItems": 2,
+        },
+        "description": "The ranges of log indexes (first, last) that were searched. This node has no records for a gap between two ranges.",
+    },
 }
 
 SCHEMAS: dict[str, Any] = {
@@ -282,32 +311,14 @@ SCHEMAS: dict[str, Any] = {
                 "type": "boolean",
                 "description": "True if there are no further records at present.",
             },
-            "appliedIndex": {
-                "type": "integer",
-                "minimum": 0,
-                "description": "The last log entry that this node had applied. Its records appear within a second.",
-            },
-            "oldest": {
-                **_object(
-                    {
-                        "index": {"type": "integer", "minimum": 1},
-                        "time": {"type": "string", "format": "date-time"},
-                    }
-                ),
-                "type": ["object", "null"],
-                "description": "The oldest record on this node. An empty page says nothing about earlier times.",
-            },
-            "spans": {
+            **_COVERAGE,
+            "shards": {
                 "type": "array",
-                "items": {
-                    "type": "array",
-                    "items": {"type": "integer"},
-                    "minItems": 2,
-                    "maxItems": 2,
-                },
-                "description": "The ranges of log indexes (first, last) that were searched. This node has no records for a gap between two ranges.",
+                "items": _object({"shard": _SHARD, **_COVERAGE}),
+                "description": "Only in a set of shards: those that were read. With more than one, appliedIndex, oldest and spans are only here.",
             },
-        }
+        },
+        optional=(*_COVERAGE, "shards"),
     ),
     "Problem": {
         "type": "object",

@@ -2,8 +2,6 @@
 
 import asyncio
 import logging
-import random
-import secrets
 import time
 from collections.abc import Callable
 from functools import partial
@@ -30,10 +28,10 @@ from raftlock.gateways.http.protocol import (
     new_id,
 )
 from raftlock.gateways.http.routes import Routes
-from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.local.model import Caller
 from raftlock.gateways.ports import Priority
+from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web.handlers import PageHandlers
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
@@ -41,7 +39,6 @@ from raftlock.telemetry.histogram import DURATION_US, Histogram
 from raftlock.transport.connections import address_text
 from raftlock_wire.limits import (
     HTTP_IDLE_TIMEOUT_S,
-    NONCE_SIZE,
 )
 
 log = logging.getLogger("raftlock.http")
@@ -66,27 +63,23 @@ class HttpServer:
 
     def __init__(self, node: HttpHost) -> None:
         self._node = node
-        self._client = LocalClient(
+        self._router = Router(
             node,
+            own=node.config.shard,
+            count=node.config.shard_count,
             name="http",
             key_namespace=b"raftlock-http-1",
             admit=self._admit,
-            cluster_id=lambda: node.cluster_id,
             clock=clock_s,
-            jitter=random.SystemRandom().random,
-            nonces=lambda: secrets.token_bytes(NONCE_SIZE),
-            count_idle=self._count_idle,
-            limits_sessions=lambda: bool(
-                node.replica and node.replica.admission.quotas.limits_sessions
-            ),
+            count_requests=self._count_requests,
         )
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         self._routes = Routes()
-        LockHandlers(self._client).add_to(self._routes)
-        WatchHandler(self._client, node.descriptors).add_to(self._routes)
-        RecordsHandler(self._client, self._oldest_record).add_to(self._routes)
-        NodeHandlers(node, exposition).add_to(self._routes)
-        self._page = PageHandlers(node, self._client)
+        LockHandlers(self._router).add_to(self._routes)
+        WatchHandler(self._router, node.descriptors).add_to(self._routes)
+        RecordsHandler(self._router, self._oldest_record).add_to(self._routes)
+        NodeHandlers(node, self._router, exposition).add_to(self._routes)
+        self._page = PageHandlers(node, self._router)
         self._page.add_to(self._routes)
         # A disconnect cancels the handler, which is how a waiting acquire is withdrawn and a watch is closed.
         self._runner = web.ServerRunner(
@@ -113,7 +106,7 @@ class HttpServer:
             lambda: Protocol(
                 server,
                 bad_http=bad_http,
-                caller_left=self._client.caller_left,
+                caller_left=self._router.caller_left,
                 idle_timeout_s=HTTP_IDLE_TIMEOUT_S,
                 proxies=proxies,
             ),
@@ -132,7 +125,7 @@ class HttpServer:
 
     async def withdraw(self) -> None:
         """Withdraw the waiting acquires, and let the other requests finish, before the node stops."""
-        await self._client.withdraw(within_s=FINISH_TIMEOUT_S)
+        await self._router.withdraw(within_s=FINISH_TIMEOUT_S)
 
     async def stop(self) -> None:
         """Stop listening, and cancel the requests in progress."""
@@ -140,7 +133,7 @@ class HttpServer:
             self._close_port()
         self._page.stop()
         await self._runner.cleanup()
-        await self._client.stop()
+        await self._router.stop()
 
     # Requests
 
@@ -182,24 +175,29 @@ class HttpServer:
             if log.isEnabledFor(logging.DEBUG):
                 self._trace(request, route, code)
 
-    def _admit(self, caller: Caller, priority: Priority) -> None:
+    def _admit(self, shard: int, caller: Caller, priority: Priority) -> None:
         if self._node.stopping:
             # The node refuses only new connections, and a waiter that came now would not be withdrawn.
             raise NotServed(unknown=False, why="this node is being stopped")
         descriptors = self._node.descriptors
-        requests_max = descriptors.http_requests_max(priority)
-        if descriptors.http_requests < requests_max:
+        requests, requests_max = descriptors.http_requests, descriptors.http_requests_max(priority)
+        # Requests for a shard that is down pile up, and must leave room for the others'.
+        share = requests_max // 2 if self._router.count > 1 else requests_max
+        if requests >= requests_max:
+            counted = f"{requests_max} requests"
+        elif requests >= share and self._router.requests_of(shard, requests) >= share:
+            counted = f"{share} requests for shard {shard}"
+        else:
             return
         what = (
             "blocking acquires and watches" if priority is Priority.WAIT else "this kind of request"
         )
-        why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
+        why = f"{counted} are in progress on this node, which is its limit for {what}"
         self._node.warn("http_refused", address=caller.address, reason="overloaded", why=why)
         raise Overloaded(unknown=False, why=why, retry_after_ms=1_000)
 
-    def _count_idle(self, change: int) -> None:
-        # The node counts each in-process connection as a request in progress.
-        self._node.descriptors.http_requests -= change
+    def _count_requests(self, change: int) -> None:
+        self._node.descriptors.http_requests += change
 
     def _oldest_record(self) -> Oldest | None:
         replica = self._node.replica
@@ -230,13 +228,13 @@ class HttpServer:
         attached = cast("int", samples[CONNECTIONS_OPEN][()])
         return {
             **samples,
-            CONNECTIONS_OPEN: {(): attached - self._client.idle_connections},
+            CONNECTIONS_OPEN: {(): attached - self._router.local.idle_connections},
             "raftlock_http_requests_total": {**self._answered},
             "raftlock_http_request_duration_seconds": {
                 (route,): (histogram, 1e-6) for route, histogram in self._durations.items()
             },
             "raftlock_http_requests_in_progress": {(): self._in_progress},
-            "raftlock_http_withdrawals_in_progress": {(): self._client.withdrawals},
+            "raftlock_http_withdrawals_in_progress": {(): self._router.withdrawals},
             "raftlock_http_connections": {(): len(self._guards) if self._guards else 0},
         }
 

@@ -111,14 +111,15 @@ class Acquisition:
         return self._connection.call(op, *fields, until_s=self._clock() + ANSWER_TIMEOUT_S)
 
     async def _open_session(self) -> Session:
+        nonce = self._nonce()
         try:
-            reply = await self._call(Op.OPEN_SESSION, self._nonce(), SESSION_TTL_MS)
+            reply = await self._call(Op.OPEN_SESSION, nonce, SESSION_TTL_MS)
         except NotServed as error:
             # No lock was requested. At worst there is a session, which expires by itself.
             error.unknown = False
             raise
         reply.expect(Status.OK)
-        session = Session(reply.read(answers.SessionOpened).session, reply.first_sent_s)
+        session = Session(reply.read(answers.SessionOpened).session, nonce, reply.first_sent_s)
         self._connection.session = session
         return session
 

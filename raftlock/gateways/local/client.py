@@ -39,13 +39,14 @@ from raftlock.gateways.local.model import (
     LockPage,
     Members,
     MetadataRequest,
+    NodeStatus,
     ReleaseResult,
     WatchRequest,
     lease_deadline_s,
 )
 from raftlock.gateways.local.pool import ConnectionPool
 from raftlock.gateways.local.watch import LocalWatch
-from raftlock.gateways.ports import LocalNode, Priority
+from raftlock.gateways.ports import Priority
 from raftlock_wire import answers
 from raftlock_wire.ids import is_jwt
 from raftlock_wire.limits import NUMBER_MAX
@@ -75,23 +76,24 @@ class Acquired:
 
 
 class LocalClient:
-    """Runs lock operations on the local node for any number of concurrent callers."""
+    """Runs lock operations on one shard for any number of concurrent callers."""
 
     def __init__(
         self,
-        node: LocalNode,
+        connect: Callable[[Caller], LocalConnection],
         *,
         name: str,
         key_namespace: bytes,
         admit: Callable[[Caller, Priority], None],
         cluster_id: Callable[[], str],
         clock: Callable[[], float],
-        jitter: Callable[[], float],
         nonces: Callable[[], bytes],
         count_idle: Callable[[int], None] = lambda _change: None,
         limits_sessions: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`name` identifies the gateway in its hellos, and `admit` raises `Overloaded` to shed a request.
+        """`connect` returns a connection that is not open yet.
+
+        `name` identifies the gateway in its hellos, and `admit` raises `Overloaded` to shed a request.
 
         `key_namespace`, of at most 16 bytes, separates its idempotency keys from other gateways'. It must never change,
         or a retry during a rolling upgrade would become a second acquire.
@@ -100,10 +102,8 @@ class LocalClient:
         `limits_sessions` says whether the node has a quota of sessions.
         """
         self._pool = ConnectionPool(
-            node,
+            connect,
             name=name,
-            clock=clock,
-            jitter=jitter,
             count_idle=count_idle,
             limits_sessions=limits_sessions,
         )
@@ -353,8 +353,15 @@ class LocalClient:
             activity = reply.read(answers.MembersAndActivity).activity
         return Members(
             [answers.MemberInfo.from_array(member) for member in listed.members],
-            [answers.Period.from_array(period) for period in activity],
+            [answers.ShardPeriod.from_array(period) for period in activity],
         )
+
+    async def status(self, caller: Caller, *, within_s: float = ANSWER_TIMEOUT_S) -> NodeStatus:
+        """Return the status of the node that serves this client."""
+        with self._connected(caller, Priority.ORDINARY) as (connection, _):
+            reply = await connection.call(Op.NODE_STATUS, until_s=self.clock() + within_s)
+        reply.expect(Status.OK)
+        return reply.read(answers.NamedValues).values
 
     async def authenticate[T](self, caller: Caller, inspect: Callable[[int], T]) -> T:
         """Have the node check the caller's credentials, and return `inspect` of the ID of the accepted connection."""

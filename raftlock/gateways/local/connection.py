@@ -53,9 +53,9 @@ EVENTS_MAX = 64
 TOKEN_MARGIN_S = 0.5
 """This long before its token expires, a connection is no longer reused, and a wait on it ends."""
 UPGRADING = "this request needs a newer release on every node of the cluster; finish the upgrade"
+RETRIED = frozenset({int(Status.NO_QUORUM), int(Status.UNKNOWN), int(Status.OVERLOADED)})
 
 _HELLO_ID = 1
-_RETRY = frozenset({int(Status.NO_QUORUM), int(Status.UNKNOWN), int(Status.OVERLOADED)})
 
 
 class Reply(Struct, frozen=True):
@@ -96,6 +96,7 @@ class Session:
     """A session that is attached to a connection."""
 
     id: int
+    nonce: bytes
     used_s: float
     """When the last answered request that restarts its TTL was sent."""
     n: int = 0
@@ -112,8 +113,11 @@ class LocalConnection:
         *,
         clock: Callable[[], float],
         jitter: Callable[[], float],
+        label: str = "",
     ) -> None:
+        """`label` precedes the reason why a request was not served."""
         self._node = node
+        self._label = label
         self.address = caller.address
         self.principal = caller.principal
         self.wanted = True
@@ -121,7 +125,7 @@ class LocalConnection:
         self._credentials = caller.credentials
         self.clock = clock
         self._jitter = jitter
-        self._next_id = _HELLO_ID
+        self._next_id = _HELLO_ID + 1
         self._awaited_id = 0
         self._answer: asyncio.Future[Array | None] | None = None
         self._deadline = Deadline()
@@ -133,6 +137,10 @@ class LocalConnection:
         self._event_arrived = asyncio.Event()
         self.closed_because = ""
         """Why the connection was closed, or "" while it is open."""
+        self._is_interrupted = False
+        """Whether `_restore` must succeed before the next attempt. Only a connection to another shard is ever interrupted."""
+        self._lost_because = ""
+        """Why it last lost its node, if it ever has."""
         self._credentials_refused = False
         self._is_welcome = False
         self._is_turned_away = False
@@ -147,21 +155,28 @@ class LocalConnection:
     @property
     def reusable(self) -> bool:
         """Return whether it is open, and the node has answered all its attempts."""
-        return not (self.closed_because or self._unanswered) and self.clock() < self.usable_until_s
+        is_unsettled = self.closed_because or self._unanswered or self._is_interrupted
+        return not is_unsettled and self.clock() < self.usable_until_s
 
     def open(self, client_name: str) -> None:
         """Attach to the node and send the hello. Raise NotServed if the node refuses clients."""
         why = self._node.attach(self)
         if why:
             raise NotServed(unknown=False, why=why)
+        self._send_hello(client_name)
+
+    def _send_hello(self, client_name: str) -> None:
         hello = (
-            int(Op.HELLO), self._take_id(), PROTOCOL_VERSION, PROTOCOL_VERSION, None, self._credentials, client_name,
+            int(Op.HELLO), _HELLO_ID, PROTOCOL_VERSION, PROTOCOL_VERSION, None, self._credentials, client_name,
         )  # fmt: skip
         self._node.client_frame(self, pack_own([hello]))
 
     async def greeted(self) -> None:
         """Wait until the hello is answered or the connection closed. Then `principal` is that of its JWT."""
         await self._greeted.wait()
+
+    def bind(self) -> None:
+        """Note that the node keeps a watch for this connection, which no other node could continue."""
 
     def close_session(self) -> None:
         """Close the session, if there is one, without waiting for the answer. `finish` must follow."""
@@ -212,13 +227,15 @@ class LocalConnection:
 
     def _event(self, event: Array) -> None:
         if Pushed.from_array(event).code == Event.GOODBYE:
-            goodbye = Goodbye.from_array(event)
-            self.closed_because = goodbye.text
-            self._is_turned_away = not self._is_welcome and goodbye.cause in ("hello", "refused")
+            self._goodbye(Goodbye.from_array(event))
             return
         self.dropped_events |= len(self._events) == EVENTS_MAX
         self._events.append(event)
         self._event_arrived.set()
+
+    def _goodbye(self, goodbye: Goodbye) -> None:
+        self.closed_because = goodbye.text
+        self._is_turned_away = not self._is_welcome and goodbye.cause in ("hello", "refused")
 
     # Requests
 
@@ -234,8 +251,12 @@ class LocalConnection:
         retry_after_ms = 0
         first_sent_s = sent_s = self.clock()
         while not self.closed_because:
+            if self._is_interrupted:
+                if why := await self._restore(until_s):
+                    break
+                sent_s = self.clock()
             attempts += 1
-            array = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
+            array = await self._attempt(op, fields, attempt_timeout_s(sent_s, until_s))
             if self._is_turned_away:
                 break
             reply = None
@@ -269,11 +290,16 @@ class LocalConnection:
             backoff_s = min(backoff_s * 2, BACKOFF_MAX_S)
             await asyncio.sleep(pause_s)
             sent_s = self.clock()
-        if self._credentials_refused:
+        # Another node's refusal of the credentials says nothing about an attempt through a node that was lost.
+        if self._credentials_refused and not (unknown and self._lost_because):
             raise InvalidCredentials(unknown=False, why=self.closed_because)
-        raise NotServed(
-            unknown=unknown, why=self.closed_because or why, retry_after_ms=retry_after_ms
-        )
+        why = self._label + (self.closed_because or why)
+        raise NotServed(unknown=unknown, why=why, retry_after_ms=retry_after_ms)
+
+    async def _restore(self, until_s: float | None) -> str:
+        """End an interruption. Return why that has not succeeded by `until_s`, or ""."""
+        del until_s
+        return self.closed_because
 
     async def _attempt(self, op: Op, fields: tuple[object, ...], timeout_s: float) -> Array | None:
         """Send a request once. Return None if it is not answered in time."""
@@ -318,7 +344,8 @@ class LocalConnection:
         self._event_arrived.set()
 
 
-def _attempt_timeout_s(now_s: float, until_s: float | None) -> float:
+def attempt_timeout_s(now_s: float, until_s: float | None) -> float:
+    """Return how long to wait for the answer to one attempt."""
     return (
         ATTEMPT_TIMEOUT_S if until_s is None else max(0.0, min(ATTEMPT_TIMEOUT_S, until_s - now_s))
     )
@@ -335,7 +362,7 @@ def _is_over_rate(reply: Reply) -> bool:
 
 def _needs_retry(reply: Reply) -> bool:
     # A renewal is OK as a whole, and final only if the answer for each lease is.
-    return reply.status in _RETRY or (reply.status is Status.OK and not reply.final)
+    return reply.status in RETRIED or (reply.status is Status.OK and not reply.final)
 
 
 def _may_have_taken_effect(reply: Reply) -> bool:

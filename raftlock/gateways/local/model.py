@@ -1,13 +1,16 @@
 """The requests and results of the local client."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
-from raftlock_wire.answers import MemberInfo, Period, Record
+from raftlock_wire.answers import MemberInfo, Record, ShardPeriod
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Cursor
+
+type NodeStatus = Mapping[str, Any]
+"""A node's answer to NODE_STATUS."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -307,7 +310,7 @@ class Members(NamedTuple):
     """The cluster as its leader sees it."""
 
     members: list[MemberInfo]
-    activity: list[Period]
+    activity: list[ShardPeriod]
     """Empty if the leader has not measured any."""
 
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from raftlock.gateways.local.connection import LocalConnection
 from raftlock.gateways.local.model import Caller
-from raftlock.gateways.ports import LocalNode
 
 
 class ConnectionPool:
@@ -16,19 +15,15 @@ class ConnectionPool:
 
     def __init__(
         self,
-        node: LocalNode,
+        connect: Callable[[Caller], LocalConnection],
         *,
         name: str,
-        clock: Callable[[], float],
-        jitter: Callable[[], float],
         count_idle: Callable[[int], None],
         limits_sessions: Callable[[], bool],
     ) -> None:
         """`name` is sent in each hello. `count_idle` is told each change in the number of idle connections."""
-        self._node = node
+        self._connect = connect
         self._name = name
-        self._clock = clock
-        self._jitter = jitter
         self._count_idle = count_idle
         self._limits_sessions = limits_sessions
         self._idle: dict[Caller, LocalConnection] = {}
@@ -38,7 +33,7 @@ class ConnectionPool:
 
     def open(self, caller: Caller) -> LocalConnection:
         """Return a new connection, or raise `NotServed`."""
-        connection = LocalConnection(self._node, caller, clock=self._clock, jitter=self._jitter)
+        connection = self._connect(caller)
         connection.open(self._name)
         caller.conn = connection.tag
         return connection

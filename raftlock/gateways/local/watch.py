@@ -46,6 +46,7 @@ class LocalWatch:
     async def open(self, request: WatchRequest) -> None:
         """Open the watch, or raise `Refused` or `NotServed`."""
         await self._call(Op.WATCH, NUMBER, *request)
+        self._connection.bind()
 
     def close(self) -> None:
         """End the watch, together with its connection."""

@@ -11,16 +11,16 @@ from raftlock.gateways.http.endpoints.locks import answer, caller_of, read
 from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.http.parsing import bodies
 from raftlock.gateways.http.parsing.fields import up_to
-from raftlock.gateways.http.parsing.queries import query_of
+from raftlock.gateways.http.parsing.queries import query_of, shard
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem, bad_field, problem_of
 from raftlock.gateways.http.routes import GET, POST, Routes
-from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Refused
+from raftlock.gateways.shards.router import Router, together
 from raftlock.gateways.web import safety
 from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
 from raftlock.gateways.web.sampler import Sampler
-from raftlock.gateways.web.views import charts, lock, nodes, search
+from raftlock.gateways.web.views import charts, lock, nodes, search, shards
 from raftlock.gateways.web.views.audit_budget import AuditBudget
 from raftlock.gateways.web.views.contention import Contention
 from raftlock.gateways.web.views.history import Histories
@@ -34,9 +34,9 @@ type View = tuple[str, dict[str, object]]
 class PageHandlers:
     """Serves the web page of one node."""
 
-    def __init__(self, node: HttpHost, client: LocalClient) -> None:
+    def __init__(self, node: HttpHost, router: Router) -> None:
         self._node = node
-        self._client = client
+        self._router = router
         self._hosts = HostCheck(node.config)
         self._sampler = Sampler(node)
         budget = AuditBudget()
@@ -81,29 +81,40 @@ class PageHandlers:
         visit, status = None, int(HTTPStatus.OK)
         headers: dict[str, str] = {}
         try:
-            visit = await begin(self._node, self._client, caller_of(request))
-            template, values = await self._view(visit, query_of(request.rel_url.raw_query_string))
+            visit = await begin(self._node, self._router, caller_of(request))
+            query = query_of(request.rel_url.raw_query_string)
+            visit = visit.on(self._shard_in_view(query))
+            template, values = await self._view(visit, query)
         except (Problem, Refused, NotServed) as error:
             # Only the texts are kept: an exception in a variable of this frame would be in a cycle with it.
             status, headers, (template, values) = self._failure(error)
-        node_id = self._node.config.node_id
-        return _html(
-            renderer.render(template, node_id=node_id, visit=visit, **values), status, headers
-        )
+        own_shard = self._router.own if self._router.count > 1 else None
+        values |= {"node_id": self._node.config.node_id, "own_shard": own_shard, "visit": visit}
+        return _html(renderer.render(template, **values), status, headers)
+
+    def _shard_in_view(self, query: Mapping[str, str]) -> int:
+        if "lock" in query:
+            return self._router.number_of(query["lock"])
+        chosen = None if "view" in query else shard(query, self._router.count)
+        return self._router.own if chosen is None else chosen
 
     async def _view(self, visit: Visit, query: Mapping[str, str]) -> View:
-        await visit.confirm()
         if visit.must_sign_in or (query.get("view") == "sign-in" and not visit.caller.credentials):
+            await visit.confirm()
             return "sign_in", {"refusal": ""}
         if "lock" in query:
+            await visit.confirm()
             return "lock", {"lock": await lock.describe(visit, query, self._histories)}
+        visits = [visit if n == visit.shard else visit.on(n) for n in range(self._router.count)]
+        await together([one.confirm() for one in visits])
         if query.get("view") == "locks":
-            return "search", {"search": await search.find(visit, query)}
-        return "overview", {
-            "contended": await self._contention.top(visit),
-            "health": nodes.health(visit),
-            "charts": charts.charts(self._sampler.samples, visit.cluster),
-        }
+            return "search", {"search": await search.find(visit, visits, query)}
+        values: dict[str, object] = {"set": shards.summary(visits), "health": nodes.health(visit)}
+        if visit.status:
+            samples = self._sampler.samples if visit.is_own else None
+            values["contended"] = await self._contention.top(visit)
+            values["charts"] = charts.charts(samples, visit.cluster)
+        return "overview", values
 
     def _failure(self, error: Problem | Refused | NotServed) -> tuple[int, dict[str, str], View]:
         problem = error if isinstance(error, Problem) else problem_of(error)
@@ -123,7 +134,8 @@ class PageHandlers:
         ending = bodies.ending(await read(request, own_page=True))
         if ending.token is None:
             raise bad_field("lockToken", "this field is required", up_to(NUMBER_MAX))
-        _, ended = await self._client.force_release(ending, caller_of(request))
+        client = self._router.of(ending.resource)
+        _, ended = await client.force_release(ending, caller_of(request))
         return answer({"ended": ended})
 
     async def _renderer(self) -> Renderer:

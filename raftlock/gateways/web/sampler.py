@@ -5,11 +5,13 @@ import time
 from collections import deque
 from typing import NamedTuple
 
+from msgspec.structs import asdict
+
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.replica.replica import Replica
 from raftlock.telemetry.counters import Counters
 from raftlock.telemetry.histogram import Histogram
-from raftlock_wire.answers import Period
+from raftlock_wire.answers import Period, ShardPeriod
 from raftlock_wire.limits import ACTIVITY_PERIOD_S, ACTIVITY_PERIODS_MAX
 
 STARTING_S = 0.5
@@ -70,7 +72,7 @@ class Sampler:
         self._last = now
         if last is None:
             return
-        led = None
+        led, table, grants_per_s = None, replica.table, _grants_per_s(last, now)
         if replica.serving:
             requests = counters.log_requests.since(last.requests)
             led = Period(
@@ -81,6 +83,11 @@ class Sampler:
                 p99_us=requests.quantile(0.99),
                 full=str(replica.status.report().get("full", "")),
             )
+            if replica.placement is not None:
+                grants = None if grants_per_s is None else round(grants_per_s * ACTIVITY_PERIOD_S)
+                led = ShardPeriod(
+                    **asdict(led), grants=grants, locks=table.lock_count, waiters=table.waiter_count
+                )
             counters.activity.append(led)
         else:
             counters.activity.clear()
@@ -89,9 +96,9 @@ class Sampler:
             Sample(
                 end_s=now.at_s,
                 applied_index=now.applied_index,
-                grants_per_s=_grants_per_s(last, now),
-                locks=replica.table.lock_count if is_current else None,
-                waiters=replica.table.waiter_count if is_current else None,
+                grants_per_s=grants_per_s,
+                locks=table.lock_count if is_current else None,
+                waiters=table.waiter_count if is_current else None,
                 sync_p99_us=syncs.since(last.syncs).quantile(0.99),
                 led=led,
             )

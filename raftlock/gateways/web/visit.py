@@ -1,13 +1,14 @@
-"""What every view begins with: who is looking, and whether this node is in touch with its cluster."""
+"""What every view begins with: who is looking, and whether the shard in view can be reached and has a leader."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from time import monotonic_ns, time_ns
 
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import InvalidCredentials, NotServed, Overloaded
-from raftlock.gateways.local.model import Caller, Members
+from raftlock.gateways.local.model import Caller, Members, NodeStatus
+from raftlock.gateways.shards.router import Router
 from raftlock.replica.admission.authorization import Rights, denied
 from raftlock.replica.replica import Replica
 from raftlock_wire.requests import Describe, ForceRelease, Request
@@ -20,17 +21,45 @@ BEHIND_MS = 2_000
 
 @dataclass(slots=True, kw_only=True)
 class Visit:
-    """One refresh of one page."""
+    """One refresh of one page, as far as it concerns one shard."""
 
-    client: LocalClient
+    router: Router
+    shard: int
     caller: Caller
     replica: Replica
+    """This node's, whichever the shard."""
     principal: str
     rights: Rights | None
     """None if there is no access file."""
     cluster: Members | None = None
-    """None if this node is cut off."""
+    """None if the shard's node is cut off."""
     why_cut_off: str = ""
+    status: NodeStatus = field(default_factory=dict)
+    """Of this node, or of the one through which it reaches the shard. Empty if it reaches none."""
+
+    def on(self, shard: int) -> Visit:
+        """Return the same visit to another shard. `confirm` must follow."""
+        return replace(self, shard=shard, cluster=None, why_cut_off="", status={})
+
+    @property
+    def client(self) -> LocalClient:
+        """Return the client of the shard."""
+        return self.router.clients[self.shard]
+
+    @property
+    def is_sharded(self) -> bool:
+        """Return whether there are other shards."""
+        return self.router.count > 1
+
+    @property
+    def is_own(self) -> bool:
+        """Return whether the shard is this node's."""
+        return self.shard == self.router.own
+
+    @property
+    def has_audit(self) -> bool:
+        """Return whether the shard's node keeps an audit log."""
+        return self.replica.recorder.on if self.is_own else "audit_first_index" in self.status
 
     @property
     def now_us(self) -> int:
@@ -73,11 +102,27 @@ class Visit:
 
     @property
     def is_behind(self) -> bool:
-        """Return whether this node's own table is out of date."""
-        return self.age_ms is None or self.age_ms > BEHIND_MS
+        """Return whether the view is of this node's own table, and that is out of date."""
+        return self.is_own and (self.age_ms is None or self.age_ms > BEHIND_MS)
 
     async def confirm(self) -> None:
         """Ask the leader for the members. A node can believe in a leader that has lost its majority."""
+        await (self._confirm_own() if self.is_own else self._confirm_other())
+
+    async def _confirm_other(self) -> None:
+        """Whatever keeps another shard from answering, the rest of the page must not fail."""
+        until_s = self.router.clock() + CONFIRM_S
+        try:
+            self.status = await self.client.status(self.caller, within_s=CONFIRM_S)
+            if self.status["healthy"]:
+                left_s = max(until_s - self.router.clock(), CONFIRM_S / 2)
+                self.cluster = await self.client.members(self.caller, within_s=left_s)
+            else:
+                self.why_cut_off = "it reaches no leader"
+        except NotServed as error:
+            self.why_cut_off = error.why.removeprefix(self.router.label(self.shard))
+
+    async def _confirm_own(self) -> None:
         try:
             if self.replica.ready:
                 self.cluster = await self.client.members(self.caller, within_s=CONFIRM_S)
@@ -89,21 +134,23 @@ class Visit:
             if error.retry_after_ms:
                 # An overloaded leader has answered, so this node is not cut off.
                 raise
-            self.why_cut_off = error.why
+            self.why_cut_off = error.why.removeprefix(self.router.label(self.shard))
+        self.status = self.replica.status.report()
 
 
-async def begin(node: HttpHost, client: LocalClient, caller: Caller) -> Visit:
-    """Authenticate a caller, or raise `NotServed`."""
-    return await client.authenticate(caller, partial(_visit_of, node, client, caller))
+async def begin(node: HttpHost, router: Router, caller: Caller) -> Visit:
+    """Authenticate a caller on this node's shard, or raise `NotServed`."""
+    return await router.local.authenticate(caller, partial(_visit_of, node, router, caller))
 
 
-def _visit_of(node: HttpHost, client: LocalClient, caller: Caller, conn_id: int) -> Visit:
+def _visit_of(node: HttpHost, router: Router, caller: Caller, conn_id: int) -> Visit:
     replica = node.replica
     origin = None if replica is None else replica.clients.local.get(conn_id)
     if replica is None or origin is None:
         raise NotServed(unknown=False, why="the node dropped the request")
     return Visit(
-        client=client,
+        router=router,
+        shard=router.own,
         caller=caller,
         replica=replica,
         principal=origin.principal,

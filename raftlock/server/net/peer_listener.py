@@ -41,6 +41,11 @@ class PeerPortHost(PeersHost, Protocol):
     def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
         """Answer the leader of another shard. Raise BadFrame."""
 
+    def route_asked(
+        self, connection: Connection, ask: handshake.RouteAsk
+    ) -> handshake.Refusal | None:
+        """Answer the gateway of another shard, and take over its connection unless it is refused."""
+
 
 class PeerListener:
     """The `ConnectionHandler` of all inbound connections on the peer port."""
@@ -121,6 +126,8 @@ class PeerListener:
                 self._audit_asked(connection, message)
             case handshake.ShardAsk():
                 self._shard_asked(connection, message)
+            case handshake.RouteAsk():
+                self._route_asked(connection, message)
             case _:
                 self._reject(connection, "bad_frame", "the first frame is not a handshake request")
 
@@ -214,6 +221,13 @@ class PeerListener:
             connection.send(handshake.encode(self._node.shard_asked(ask)))
         except BadFrame as error:
             self._reject(connection, "bad_frame", str(error))
+
+    def _route_asked(self, connection: Connection, ask: handshake.RouteAsk) -> None:
+        if (refusal := self._node.route_asked(connection, ask)) is None:
+            self._open.pop(connection, None)
+        else:
+            self._peers.complain("peer_refused", connection.address, *refusal)
+            connection.close()
 
     def _accept(self, connection: Connection, hello: handshake.PeerHello) -> None:
         store, replica = self._store, self._node.replica

@@ -8,7 +8,7 @@ import pytest
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.schemas import SCHEMAS
-from raftlock.gateways.local.model import Claim, WatchRequest
+from raftlock.gateways.local.model import Claim
 from raftlock_wire import limits
 from raftlock_wire.watching import Cursor
 
@@ -99,15 +99,16 @@ def test_a_wrong_change_of_metadata_is_named(more, field):
 @pytest.mark.parametrize(
     ("query", "header", "meant"),
     [
-        ({"prefix": ""}, None, (True, "", None)),
-        ({"resource": "a", "prefix": "", "after": ""}, "", (False, "a", None)),
-        ({"resource": "a", "after": "c:5:1"}, None, (False, "a", Cursor("c", 5, 1))),
-        ({"resource": "a", "after": "c:5:1"}, "c:9:0", (False, "a", Cursor("c", 9, 0))),
-        ({"resource": "a", "after": "c:5:1"}, "start", (False, "a", None)),
+        ({"prefix": ""}, None, (True, "", ())),
+        ({"resource": "a", "prefix": "", "after": ""}, "", (False, "a", ())),
+        ({"resource": "a", "after": "c:5:1"}, None, (False, "a", (Cursor("c", 5, 1),))),
+        ({"resource": "a", "after": "c:5:1"}, "c:9:0", (False, "a", (Cursor("c", 9, 0),))),
+        ({"resource": "a", "after": "c:5:1"}, "start", (False, "a", ())),
+        ({"prefix": ""}, "c:9:0,d:4:2", (True, "", (Cursor("c", 9, 0), Cursor("d", 4, 2)))),
     ],
 )
 def test_last_event_id_overrides_the_url(query, header, meant):
-    assert queries.watch(query, header) == WatchRequest(*meant)
+    assert queries.watch(query, header) == meant
 
 
 @pytest.mark.parametrize(
@@ -119,6 +120,7 @@ def test_last_event_id_overrides_the_url(query, header, meant):
         ({"prefix": "x" * 513}, None, "prefix"),
         ({"name": "a"}, None, "name"),
         ({"prefix": "", "after": "c:0:0"}, None, "after"),
+        ({"prefix": "", "after": "c:5:1,"}, None, "after"),
         ({"prefix": ""}, "\udcff:1:1", "Last-Event-ID"),
     ],
 )

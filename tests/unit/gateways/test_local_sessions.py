@@ -176,13 +176,13 @@ class Service:
         self.nonces = []
         self.timing = {"clock": asyncio.get_running_loop().time, "jitter": lambda: 0.5}
         self.client = LocalClient(
-            self.node,
+            lambda caller: LocalConnection(self.node, caller, **self.timing),
             name="test",
             key_namespace=b"test",
             admit=lambda _caller, _priority: None,
             cluster_id=lambda: self.node.cluster_id,
             nonces=self._nonce,
-            **self.timing,
+            clock=self.timing["clock"],
         )
 
     def _nonce(self):

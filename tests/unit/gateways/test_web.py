@@ -6,6 +6,7 @@ import pytest
 
 from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.local.model import GetResult, LockPage, Members
+from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web import wording
 from raftlock.gateways.web.sampler import Sample
 from raftlock.gateways.web.views import charts, history, nodes, search
@@ -67,9 +68,8 @@ def test_a_chart_has_a_gap_where_the_node_stood_still(monkeypatch):
 def test_a_follower_says_that_its_leader_is_out_of_space():
     status = {"role": "follower", "leader": 1, "table_size": 0, "table_size_max": 0}
     full = Period(renewals=0, refusals=0, expiries=0, p50_us=None, p99_us=None, full="disk")
-    replica = SimpleNamespace(status=SimpleNamespace(report=lambda: status))
 
-    health = nodes.health(SimpleNamespace(replica=replica, cluster=Members([], [full])))
+    health = nodes.health(SimpleNamespace(status=status, is_own=True, cluster=Members([], [full])))
 
     assert (health.verdict, "(disk)" in health.notices[0][1]) == ("Not granting locks", True)
 
@@ -95,14 +95,27 @@ async def test_a_large_table_is_indexed_only_on_request_and_never_waited_for():
 
     grants = SimpleNamespace(name_count=10_000_000, holder_count=lambda name: 1)
     table = SimpleNamespace(grants=grants, index=SimpleNamespace(wants_turn=True))
+    router = Router(
+        None,
+        own=0,
+        count=1,
+        name="",
+        key_namespace=b"",
+        admit=print,
+        clock=None,
+        count_requests=None,
+    )
+    router.clients[0] = SimpleNamespace(list_locks=list_locks, get=get)
     visit = SimpleNamespace(
         replica=SimpleNamespace(table=table),
-        client=SimpleNamespace(list_locks=list_locks, get=get),
+        router=router,
+        is_sharded=False,
+        status={"id": 1},
         caller=None,
         readable=("",),
     )
 
-    opened, asked = await search.find(visit, {}), await search.find(visit, {"q": "order:7"})
+    opened, asked = [await search.find(visit, [visit], query) for query in ({}, {"q": "order:7"})]
 
     assert (opened.state, asked.state, lists) == ("unasked", "indexing", [("order:7", True, True)])
     assert [info.resource for info, _ in asked.rows] == ["order:7"]
@@ -137,9 +150,7 @@ class LongLog:
 async def test_a_search_goes_backwards_over_refreshes_and_finds_each_record_once(step):
     indexes = range(1, LongLog.LAST + 1, step)
     log = LongLog(indexes)
-    visit = SimpleNamespace(
-        replica=SimpleNamespace(recorder=SimpleNamespace(oldest=None)), reads_all=False
-    )
+    visit = SimpleNamespace(status={}, reads_all=False)
     found = history.Search("a", LongLog.LAST - 16)
 
     while found.goes_on:

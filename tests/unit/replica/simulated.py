@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.connection import LocalConnection
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op
@@ -109,13 +110,13 @@ class ScriptedCore:
 
 def gateway(core: ScriptedCore, *, cluster_id: str = "cluster") -> LocalClient:
     """Return a gateway to a scripted core, in the running loop's time."""
+    clock = asyncio.get_running_loop().time
     return LocalClient(
-        core,
+        lambda caller: LocalConnection(core, caller, clock=clock, jitter=lambda: 0.5),
         name="test",
         key_namespace=b"test",
         admit=lambda _caller, _priority: None,
         cluster_id=lambda: cluster_id,
-        clock=asyncio.get_running_loop().time,
-        jitter=lambda: 0.5,
+        clock=clock,
         nonces=lambda: b"n" * 16,
     )

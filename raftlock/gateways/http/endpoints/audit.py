@@ -1,7 +1,7 @@
-"""GET /api/v1/audit: pages of this node's audit records."""
+"""GET /api/v1/audit: pages of this node's audit records, and of one node's in each other shard."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlencode
@@ -12,13 +12,12 @@ from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.gateways.http.endpoints.locks import caller_of
 from raftlock.gateways.http.parsing.fields import check_text, only, show, text_up_to
-from raftlock.gateways.http.parsing.queries import number, query_of
+from raftlock.gateways.http.parsing.queries import BETWEEN_SHARDS, number, query_of, shard
 from raftlock.gateways.http.problems import bad_field, line
 from raftlock.gateways.http.routes import GET, Routes
-from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.model import (
-    AuditRequest,
-)
+from raftlock.gateways.local.model import AuditPage, AuditRequest, Caller
+from raftlock.gateways.shards.audit import Place, read_audit
+from raftlock.gateways.shards.router import Router, together
 from raftlock_wire import limits
 
 PATH = "/api/v1/audit"
@@ -31,7 +30,7 @@ _TEXTS = {
     "owner": limits.OWNER_SIZE_MAX,
     "operation": limits.OPERATION_SIZE_MAX,
 }
-NAMES = ("from", *_TEXTS, "token", "since", "until", "limit")
+NAMES = ("from", *_TEXTS, "token", "since", "until", "limit", "shard")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
@@ -39,36 +38,57 @@ _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 class RecordsHandler:
     """GET /api/v1/audit."""
 
-    def __init__(self, client: LocalClient, oldest: Callable[[], Oldest | None]) -> None:
+    def __init__(self, router: Router, oldest: Callable[[], Oldest | None]) -> None:
+        """`oldest` returns the oldest record of this node."""
         self._oldest = oldest
-        self._client = client
+        self._router = router
 
     def add_to(self, routes: Routes) -> None:
         """Add the route."""
         routes.add(GET, PATH, self.records)
 
     async def records(self, request: web.BaseRequest) -> web.Response:
-        """GET …?resource=&prefix=&owner=&token=&operation=&since=&until=&from=&limit=."""
-        page = records_page(query_of(request.rel_url.raw_query_string))
-        found = await self._client.read_audit(page, caller_of(request))
-        index, position = found.next_index, found.next_position
-        following = None if found.complete else next_path(page, index, position)
+        """GET …?resource=&prefix=&owner=&token=&operation=&since=&until=&from=&limit=&shard=."""
+        router, query = self._router, query_of(request.rel_url.raw_query_string)
+        page, caller = records_page(query), caller_of(request)
+        chosen = only_one = shard(query, router.count)
+        if chosen is None and page.resource is not None:
+            only_one = router.number_of(page.resource)
+        shards = router.covering(page.prefix or "", only=only_one)
+        records, parts = await read_audit(router, _places_in(query, shards), page, caller)
+        places = [(part.next_index, part.next_position) for part in parts.values()]
+        is_complete = all(part.complete for part in parts.values())
+        following = None if is_complete else next_path(page, places, chosen)
         headers = {"Cache-Control": "no-store"}
         if following is not None:
             headers["Link"] = f'<{following}>; rel="next"'
-        oldest = self._oldest()
+        coverage = await together([self._coverage(n, parts[n], caller) for n in shards])
         body = {
-            "records": [{k: v for k, v in row.items() if v != ""} for row in found.records],
+            "records": [self._record(*one) for one in records],
             "next": following,
-            "nextFrom": f"{index}.{position}",
-            "complete": found.complete,
-            "appliedIndex": found.applied_index,
-            "spans": found.spans,
-            "oldest": None
-            if oldest is None
-            else {"index": oldest.entry_index, "time": _text(oldest.wall_us)},
+            "nextFrom": _from_text(places),
+            "complete": is_complete,
+            **(coverage[0] if len(shards) == 1 else {}),
         }
+        if router.count > 1:
+            body["shards"] = [{"shard": n, **one} for n, one in zip(shards, coverage, strict=True)]
         return web.Response(body=line(body), content_type="application/json", headers=headers)
+
+    def _record(self, number: int, row: Mapping[str, Any]) -> dict[str, Any]:
+        record = {name: value for name, value in row.items() if value != ""}
+        if self._router.count > 1:
+            record["shard"] = number
+        return record
+
+    async def _coverage(self, number: int, part: AuditPage, caller: Caller) -> dict[str, Any]:
+        """Return which part of a shard's log the node that was read has."""
+        if number == self._router.own:
+            index, wall_us = (one.entry_index, one.wall_us) if (one := self._oldest()) else (0, 0)
+        else:
+            status = await self._router.clients[number].status(caller)
+            index, wall_us = status.get("audit_first_index", 0), status.get("audit_first_us", 0)
+        oldest = {"index": index, "time": _text(wall_us)} if index else None
+        return {"appliedIndex": part.applied_index, "spans": part.spans, "oldest": oldest}
 
 
 def records_page(query: Mapping[str, str]) -> AuditRequest:
@@ -83,11 +103,7 @@ def records_page(query: Mapping[str, str]) -> AuditRequest:
         raise bad_field(
             "operation", f"{show(operation)} is not a known operation", ", ".join(OPERATIONS)
         )
-    begin = query.get("from", "1")
-    match = re.fullmatch(r"(\d{1,16})(?:\.(\d{1,16}))?", begin, re.ASCII)
-    index, position = (int(match[1]), int(match[2] or 0)) if match else (0, 0)
-    if not (1 <= index <= limits.NUMBER_MAX and position <= limits.NUMBER_MAX):
-        raise bad_field("from", f"{show(begin)} is not allowed", FROM)
+    (index, position), *_ = _places(query)
     # Read the clock once, or since=1h&until=1h would span a few microseconds.
     now = datetime.now(UTC)
     since_us, until_us = _moment(query, "since", now), _moment(query, "until", now)
@@ -109,14 +125,42 @@ def records_page(query: Mapping[str, str]) -> AuditRequest:
     )
 
 
-def next_path(page: AuditRequest, index: int, position: int) -> str:
+def _places(query: Mapping[str, str]) -> list[Place]:
+    text, places = query.get("from", "1"), []
+    for part in text.split(BETWEEN_SHARDS):
+        match = re.fullmatch(r"(\d{1,16})(?:\.(\d{1,16}))?", part, re.ASCII)
+        index, position = (int(match[1]), int(match[2] or 0)) if match else (0, 0)
+        if not (1 <= index <= limits.NUMBER_MAX and position <= limits.NUMBER_MAX):
+            raise bad_field("from", f"{show(text)} is not allowed", FROM)
+        places.append((index, position))
+    return places
+
+
+def _places_in(query: Mapping[str, str], shards: Sequence[int]) -> dict[int, Place]:
+    """Return where to begin in each shard."""
+    places = _places(query)
+    if places == [(1, 0)]:
+        places *= len(shards)
+    if len(places) != len(shards):
+        problem = f"it has a place in {len(places)} log(s), but this query reads {len(shards)}"
+        allowed = "the `nextFrom` of the same query, or an index together with `shard`"
+        raise bad_field("from", problem, allowed)
+    return dict(zip(shards, places, strict=True))
+
+
+def _from_text(places: Sequence[Place]) -> str:
+    return BETWEEN_SHARDS.join(f"{index}.{position}" for index, position in places)
+
+
+def next_path(page: AuditRequest, places: Sequence[Place], only_shard: int | None = None) -> str:
     """Return the next page's URL, with relative times made absolute."""
     asked: dict[str, Any] = {
         **{name: getattr(page, name) for name in (*_TEXTS, "token")},
         "since": _text(page.since_us),
         "until": _text(page.until_us),
         "limit": page.limit,
-        "from": f"{index}.{position}",
+        "from": _from_text(places),
+        "shard": only_shard,
     }
     return f"{PATH}?{urlencode({name: v for name, v in asked.items() if v is not None})}"
 

@@ -5,13 +5,19 @@ from typing import Any
 
 from aiohttp import web
 
-from raftlock.gateways.http.endpoints.locks import NO_STORE, answer
+from raftlock.gateways.http.endpoints.locks import NO_STORE, answer, caller_of
 from raftlock.gateways.http.openapi import document
+from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.routes import GET, Routes
+from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S
+from raftlock.gateways.local.model import Caller
+from raftlock.gateways.shards.router import Router
 from raftlock.telemetry.exposition import Exposition
 from raftlock.version import package_version
+from raftlock_wire.answers import MemberInfo
+from raftlock_wire.membership import Member
 
 CAUGHT_UP_US = 1_000_000
 """A node has caught up once it has applied everything that the leader had committed this long ago."""
@@ -20,7 +26,8 @@ CAUGHT_UP_US = 1_000_000
 class NodeHandlers:
     """Handlers that describe this node and are never forwarded to the leader."""
 
-    def __init__(self, node: HttpHost, exposition: Exposition | None) -> None:
+    def __init__(self, node: HttpHost, router: Router, exposition: Exposition | None) -> None:
+        self._router = router
         self._node = node
         self._exposition = exposition
         self._started_s = time.monotonic()
@@ -76,8 +83,10 @@ class NodeHandlers:
         return answer({"status": "ready", "leader": replica.raft.leader_id})
 
     async def statusz(self, request: web.BaseRequest) -> web.Response:
-        """GET /statusz: this node's status as JSON."""
-        del request
+        """GET /statusz?shard=: this node's status as JSON, or that of a node of another shard."""
+        shard = queries.shard(request.query, self._router.count)
+        if shard is not None and shard != self._router.own:
+            return answer(await self._status_of(shard, caller_of(request)))
         replica = self._node.replica
         shown: dict[str, Any] = {
             "id": self._node.config.node_id,
@@ -88,17 +97,20 @@ class NodeHandlers:
         if replica is not None:
             shown |= replica.status.report()
             shown["members"] = [
-                {
-                    "id": m.node_id,
-                    "role": "learner" if m.learner else "voter",
-                    "peer_address": m.peer_address,
-                    "client_address": m.client_address,
-                }
-                for m in replica.raft.membership.members
+                _member(m, is_voter=not m.learner) for m in replica.raft.membership.members
             ]
         shown["version"] = package_version()
         shown["uptime_seconds"] = round(time.monotonic() - self._started_s, 3)
         return answer(shown)
+
+    async def _status_of(self, shard: int, caller: Caller) -> dict[str, Any]:
+        """Ask as the caller's client would. Only a shard with a leader lists its members."""
+        client = self._router.clients[shard]
+        shown = dict(await client.status(caller))
+        if shown["healthy"]:
+            members, _ = await client.members(caller, within_s=ANSWER_TIMEOUT_S)
+            shown["members"] = [_member(m, is_voter=m.voter) for m in members]
+        return shown
 
     async def metrics(self, request: web.BaseRequest) -> web.Response:
         """GET /metrics: the Prometheus text format, or OpenMetrics on request."""
@@ -111,3 +123,12 @@ class NodeHandlers:
         """GET /api/v1/openapi.json: the description of this API."""
         del request
         return answer(document())
+
+
+def _member(member: Member | MemberInfo, *, is_voter: bool) -> dict[str, Any]:
+    return {
+        "id": member.node_id,
+        "role": "voter" if is_voter else "learner",
+        "peer_address": member.peer_address,
+        "client_address": member.client_address,
+    }

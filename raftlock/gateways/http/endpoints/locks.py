@@ -11,8 +11,9 @@ from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.protocol import Protocol
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
-from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.model import Caller, Lease
+from raftlock.gateways.shards import lists
+from raftlock.gateways.shards.router import Router
 from raftlock_wire.limits import HTTP_BODY_SIZE_MAX, HTTP_HEADER_TIMEOUT_S
 from raftlock_wire.messages import ListBy
 
@@ -26,8 +27,8 @@ _ANSWER_HEADERS = {"Content-Type": "application/json", **NO_STORE}
 class LockHandlers:
     """One handler per lock operation."""
 
-    def __init__(self, client: LocalClient) -> None:
-        self._client = client
+    def __init__(self, router: Router) -> None:
+        self._router = router
 
     def add_to(self, routes: Routes) -> None:
         """Add the routes."""
@@ -45,7 +46,9 @@ class LockHandlers:
         """POST …/acquire."""
         wanted = bodies.acquire_order(await read(request))
         key = bodies.idempotency_key(request.headers.get("Idempotency-Key"))
-        acquired = await self._client.acquire(wanted, key=key, caller=caller_of(request))
+        # The shard of the first name refuses claims that do not all have its placement key.
+        client = self._router.of(wanted.resource)
+        acquired = await client.acquire(wanted, key=key, caller=caller_of(request))
         transport = request.transport
         acquired.settle(delivered=transport is not None and not transport.is_closing())
         return answer(self._lease_json(acquired.lease))
@@ -53,24 +56,26 @@ class LockHandlers:
     async def renew(self, request: web.BaseRequest) -> web.Response:
         """POST …/renew."""
         grant = bodies.grant(await read(request))
-        return answer(self._lease_json(await self._client.renew(grant, caller_of(request))))
+        lease = await self._router.of(grant.resource).renew(grant, caller_of(request))
+        return answer(self._lease_json(lease))
 
     async def release(self, request: web.BaseRequest) -> web.Response:
         """POST …/release."""
         grant = bodies.grant(await read(request))
-        released, forcing = await self._client.release(grant, caller_of(request))
+        released, forcing = await self._router.of(grant.resource).release(grant, caller_of(request))
         return answer({"success": True, "released": released, **views.if_forced(forcing)})
 
     async def change_metadata(self, request: web.BaseRequest) -> web.Response:
         """POST …/change-metadata."""
         change = bodies.metadata_change(await read(request))
-        serial = await self._client.change_metadata(change, caller_of(request))
+        client = self._router.of(change.grant.resource)
+        serial = await client.change_metadata(change, caller_of(request))
         return answer({"success": True, "serial": serial})
 
     async def check(self, request: web.BaseRequest) -> web.Response:
         """POST …/check."""
         grant = bodies.grant(await read(request))
-        checked = await self._client.check(grant, caller_of(request))
+        checked = await self._router.of(grant.resource).check(grant, caller_of(request))
         return answer(
             {
                 "held": checked.held,
@@ -83,7 +88,8 @@ class LockHandlers:
     async def force_release(self, request: web.BaseRequest) -> web.Response:
         """POST …/force-release."""
         ending = bodies.ending(await read(request))
-        token, ended = await self._client.force_release(ending, caller_of(request))
+        client = self._router.of(ending.resource)
+        token, ended = await client.force_release(ending, caller_of(request))
         when = "now" if ending.now else "at_expiry"
         return answer({"success": True, "ended": ended, "lockToken": token or None, "when": when})
 
@@ -91,7 +97,7 @@ class LockHandlers:
         """GET …/{resource}?cursor=&limit=&stale=."""
         resource = _resource_of(request)
         wanted = queries.description(resource, queries.query_of(request.rel_url.raw_query_string))
-        lock, page = await self._client.get(wanted, caller_of(request))
+        lock, page = await self._router.of(resource).get(wanted, caller_of(request))
         if lock is None:
             raise Problem("not-found", f"{resource!r} is not held", **views.description(page))
         return answer({**views.lock(lock), **views.description(page)})
@@ -100,15 +106,18 @@ class LockHandlers:
         """GET /api/v1/leaders/{resource}?stale=."""
         resource = _resource_of(request)
         stale = queries.stale(queries.query_of(request.rel_url.raw_query_string))
-        leader, age_ms = await self._client.leader(resource, caller_of(request), stale=stale)
+        client = self._router.of(resource)
+        leader, age_ms = await client.leader(resource, caller_of(request), stale=stale)
         if leader is None:
             raise Problem("not-found", f"{resource!r} has no leader", ageMs=age_ms)
         return answer({**views.leader(leader), "ageMs": age_ms})
 
     async def list(self, request: web.BaseRequest) -> web.Response:
-        """GET …?prefix=&owner=&show=&cursor=&limit=&stale=."""
-        page = queries.page(queries.query_of(request.rel_url.raw_query_string))
-        locks, cursor, age_ms = await self._client.list_locks(page, caller_of(request))
+        """GET …?prefix=&owner=&show=&cursor=&limit=&stale=&shard=."""
+        router, query = self._router, queries.query_of(request.rel_url.raw_query_string)
+        page = queries.page(query)
+        shards = lists.shards_of(router, page, only=queries.shard(query, router.count))
+        locks, cursor, age_ms = await lists.list_locks(router, shards, page, caller_of(request))
         view = views.claim if page.by >= ListBy.HOLDERS_BY_PREFIX else views.lock
         return answer(
             {"locks": [view(lock) for lock in locks], "cursor": cursor or None, "ageMs": age_ms}
@@ -124,7 +133,7 @@ class LockHandlers:
             "expiresInMs": None,
         }
         if lease.deadline_s is not None:
-            left_ms = max(0, int((lease.deadline_s - self._client.clock()) * 1_000))
+            left_ms = max(0, int((lease.deadline_s - self._router.clock()) * 1_000))
             body["expiresInMs"] = left_ms
             body["expiresAt"] = time.time_ns() // 1_000_000 + left_ms
         return body

@@ -15,11 +15,11 @@ from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.ports import ConnectionBudget
 from raftlock.gateways.http.protocol import REQUEST_ID
 from raftlock.gateways.http.routes import Routes
-from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import Overloaded, WatchClosed
-from raftlock.gateways.local.watch import Batch, LocalWatch
+from raftlock.gateways.shards.router import Router
+from raftlock.gateways.shards.watch import Cursors, MergedBatch, MergedWatch
 from raftlock_wire import limits
-from raftlock_wire.watching import Cursor, Kind
+from raftlock_wire.watching import Kind
 
 PATH = "/api/v1/watch"
 GONE, CLOSED = "gone", "closed"
@@ -38,9 +38,9 @@ HEADERS = {
 class WatchHandler:
     """The node's event streams."""
 
-    def __init__(self, client: LocalClient, budget: ConnectionBudget) -> None:
+    def __init__(self, router: Router, budget: ConnectionBudget) -> None:
         self._budget = budget
-        self._client = client
+        self._router = router
         self._open = 0
         self._encoding = asyncio.Lock()
 
@@ -49,20 +49,28 @@ class WatchHandler:
         routes.add(("GET",), PATH, self.watch)
 
     async def watch(self, request: web.BaseRequest) -> web.StreamResponse:
-        """GET …?resource=&prefix=&after=."""
+        """GET …?resource=&prefix=&after=&shard=."""
         query = queries.query_of(request.rel_url.raw_query_string)
         wanted = queries.watch(query, request.headers.get("Last-Event-ID"))
+        router = self._router
+        only = queries.shard(query, router.count)
+        if only is None and not wanted.prefix:
+            only = router.number_of(wanted.name)
+        watch = MergedWatch(
+            router, router.covering(wanted.name, only=only), wanted, caller_of(request)
+        )
         if self._open >= self._budget.http_watches_max:
             why = f"{self._open} watches are open on this node, which is its limit over HTTP"
             raise Overloaded(unknown=False, why=why, retry_after_ms=RECONNECT_MS)
         self._open += 1
         try:
-            with contextlib.closing(await self._client.watch(wanted, caller_of(request))) as watch:
+            with contextlib.closing(watch):
+                await watch.open()
                 return await self._stream(request, watch)
         finally:
             self._open -= 1
 
-    async def _stream(self, request: web.BaseRequest, watch: LocalWatch) -> web.StreamResponse:
+    async def _stream(self, request: web.BaseRequest, watch: MergedWatch) -> web.StreamResponse:
         response = web.StreamResponse(headers={**HEADERS, "X-Request-Id": request[REQUEST_ID]})
         response.force_close()
         try:
@@ -96,7 +104,7 @@ async def _write(response: web.StreamResponse, text: str) -> None:
         await response.write(text.encode())
 
 
-def events_of(batch: Batch, watch: LocalWatch) -> Iterator[str]:
+def events_of(batch: MergedBatch, watch: MergedWatch) -> Iterator[str]:
     """Yield the events of a batch, or a heartbeat if it has none."""
     if batch.reset:
         # The reader now forgets its holders, so it must not resume from its last cursor.
@@ -105,15 +113,19 @@ def events_of(batch: Batch, watch: LocalWatch) -> Iterator[str]:
         if batch.builds_holders:
             yield event(GONE if change.kind == Kind.ENDED else Kind.HOLDER, views.change(change))
         else:
-            yield event(change.kind, views.change(change), watch.cursor_after(change))
-    if batch.builds_holders and batch.cursor is not None:
-        yield event(Kind.SYNCED, {}, batch.cursor)
+            yield event(change.kind, views.change(change), _id_of(watch.cursors_after(change)))
+    if batch.builds_holders and batch.cursors:
+        yield event(Kind.SYNCED, {}, _id_of(batch.cursors))
     elif not batch.changes:
         # An ID without data advances the reader's cursor, and is not dispatched.
-        yield ": alive\n\n" if batch.cursor is None else f": alive\nid: {batch.cursor}\n\n"
+        yield f": alive\nid: {_id_of(batch.cursors)}\n\n" if batch.cursors else ": alive\n\n"
 
 
-def event(kind: str, data: dict[str, Any], resume_from: Cursor | str | None = None) -> str:
+def _id_of(cursors: Cursors) -> str:
+    return queries.BETWEEN_SHARDS.join(map(str, cursors))
+
+
+def event(kind: str, data: dict[str, Any], resume_from: str | None = None) -> str:
     """Return one event. Its JSON is a line of ASCII, so a user's text cannot begin another field."""
     id_line = "" if resume_from is None else f"id: {resume_from}\n"
     return f"event: {kind}\n{id_line}data: {json.dumps({'kind': kind, **data})}\n\n"

@@ -14,7 +14,8 @@ from raftlock.gateways.http.parsing.fields import (
     up_to,
 )
 from raftlock.gateways.http.problems import bad_field
-from raftlock.gateways.local.model import DescribeRequest, ListRequest, WatchRequest
+from raftlock.gateways.local.model import DescribeRequest, ListRequest
+from raftlock.gateways.shards.watch import Wanted
 from raftlock_wire import limits
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import ListBy
@@ -30,6 +31,8 @@ LISTS = {
 FROM_THE_HOLDERS = "start"
 """The event ID of a reader that does not have all the holders yet."""
 EVENT_ID = f"the id of an event, CLUSTER:INDEX:POSITION or {FROM_THE_HOLDERS}"
+BETWEEN_SHARDS = ","
+"""Separates the parts of a cursor that has one for each shard."""
 
 
 def resource_in_path(raw: str) -> str:
@@ -52,7 +55,7 @@ def query_of(raw: str) -> dict[str, str]:
 
 def page(query: Mapping[str, str]) -> ListRequest:
     """Read the query of a list."""
-    only(query, ("prefix", "owner", "cursor", "limit", "stale", "show"))
+    only(query, ("prefix", "owner", "cursor", "limit", "stale", "show", "shard"))
     if "prefix" in query and "owner" in query:
         # A form or a template sends its unused parameters empty.
         query = {name: text for name, text in query.items() if text}
@@ -81,9 +84,9 @@ def _paging(query: Mapping[str, str]) -> tuple[str, int, bool]:
     return cursor, limit, stale(query)
 
 
-def watch(query: Mapping[str, str], last_event_id: str | None) -> WatchRequest:
+def watch(query: Mapping[str, str], last_event_id: str | None) -> Wanted:
     """Read the query of a watch. Last-Event-ID overrides `after`, which stays in the URL on a reconnect."""
-    only(query, ("resource", "prefix", "after"))
+    only(query, ("resource", "prefix", "after", "shard"))
     is_prefix = "prefix" in query and not query.get("resource")
     if not is_prefix and (query.get("prefix") or "resource" not in query):
         problem = "give either resource or prefix; an empty prefix matches every lock"
@@ -91,16 +94,16 @@ def watch(query: Mapping[str, str], last_event_id: str | None) -> WatchRequest:
     field = "prefix" if is_prefix else "resource"
     check_text(query[field], field, limits.RESOURCE_SIZE_MAX, NAME, low=0 if is_prefix else 1)
     if last_event_id:
-        return WatchRequest(is_prefix, query[field], _cursor(last_event_id, "Last-Event-ID"))
-    return WatchRequest(is_prefix, query[field], _cursor(query.get("after", ""), "after"))
+        return Wanted(is_prefix, query[field], _cursors(last_event_id, "Last-Event-ID"))
+    return Wanted(is_prefix, query[field], _cursors(query.get("after", ""), "after"))
 
 
-def _cursor(text: str, field: str) -> Cursor | None:
+def _cursors(text: str, field: str) -> tuple[Cursor, ...]:
     if text in ("", FROM_THE_HOLDERS):
-        return None
+        return ()
     if text.isascii():
         with contextlib.suppress(BadField):
-            return Cursor.parse(text)
+            return tuple(map(Cursor.parse, text.split(BETWEEN_SHARDS)))
     raise bad_field(field, f"{show(text)} is not allowed", EVENT_ID)
 
 
@@ -109,6 +112,15 @@ def number(text: str, field: str, high: int) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= 16 and 1 <= int(text) <= high):
         raise bad_field(field, f"{show(text)} is not allowed", up_to(high))
     return int(text)
+
+
+def shard(query: Mapping[str, str], count: int) -> int | None:
+    """Return the one of `count` shards that the query is confined to, if any."""
+    text = query.get("shard", "")
+    if text and text not in map(str, range(count)):
+        allowed = f"0 to {count - 1}" if count > 1 else "0, since this cluster is not sharded"
+        raise bad_field("shard", f"there is no shard {show(text)}", allowed)
+    return int(text) if text else None
 
 
 def stale(query: Mapping[str, str]) -> bool:

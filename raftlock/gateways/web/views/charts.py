@@ -37,9 +37,12 @@ class Chart(NamedTuple):
     lines: list[Line]
 
 
-def charts(samples: Sequence[Sample], cluster: Members | None) -> list[Chart]:
-    """Return the overview's charts. Only a leader sees requests, so those values come from it."""
-    own = _by_period(samples)
+def charts(samples: Sequence[Sample] | None, cluster: Members | None) -> list[Chart]:
+    """Return the overview's charts.
+
+    Only a leader sees requests, so those values come from it. For another shard this node has no `samples`, and all do.
+    """
+    own = _by_period(samples or ())
     led = [*reversed(cluster.activity)] if cluster else []
     # From before the present leader's time, this node knows the periods in which it led.
     periods = [*led, *(sample and sample.led for sample in own[len(led) :])]
@@ -63,6 +66,10 @@ def charts(samples: Sequence[Sample], cluster: Members | None) -> list[Chart]:
         "This disk, p99": sampled("sync_p99_us", 1e-3),
     }
     held = {"Held": sampled("locks"), "Waiting": sampled("waiters")}
+    if samples is None:
+        rates["Grants"] = per_s("grants")
+        held = {"Held": _values(led, "locks", 1), "Waiting": _values(led, "waiters", 1)}
+        del latency["This disk, p99"]
     return [
         _chart("Rates, per second", rates, number, span_s),
         _chart("Write latency", latency, duration, span_s),

@@ -1,4 +1,7 @@
-"""The most contended locks: the longest queues now, and the names whose acquires were lately refused or queued."""
+"""The most contended locks: the longest queues now, and the names whose acquires were lately refused or queued.
+
+Only a shard's own nodes can compare its queues, so another shard's locks are found by their recent acquires alone.
+"""
 
 import asyncio
 import heapq
@@ -8,6 +11,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from raftlock.gateways.local.errors import NotServed
+from raftlock.gateways.local.model import DescribeRequest
+from raftlock.gateways.shards.router import together
 from raftlock.gateways.web.sampler import Sampler
 from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
 from raftlock.gateways.web.visit import Visit
@@ -68,12 +73,13 @@ class Contention:
     def __init__(self, budget: AuditBudget, sampler: Sampler) -> None:
         self._budget = budget
         self._sampler = sampler
-        self._tails: OrderedDict[str, _Tail] = OrderedDict()
+        self._tails: OrderedDict[tuple[str, str], _Tail] = OrderedDict()
+        """By cluster ID and prefix."""
 
     async def top(self, visit: Visit) -> Ranking:
         """Return the locks with the longest queues, and then with the most conflicts."""
         conflicts: Counter[str] = Counter()
-        has_audit = visit.replica.recorder.on
+        has_audit = visit.has_audit
         is_sample = len(visit.readable) > PREFIXES_MAX
         for prefix in visit.readable[:PREFIXES_MAX] if has_audit else ():
             tail = await self._follow(visit, prefix)
@@ -84,19 +90,20 @@ class Contention:
             is_sample |= (
                 len(tail.conflicts) == CONFLICTS_KEPT_MAX and tail.conflicts[0][0] > since_s
             )
-        queued, has_all_queues = await _longest_queues(visit)
+        queued, has_all_queues = await _longest_queues(visit) if visit.is_own else ([], False)
         names = {*queued, *(name for name, _ in conflicts.most_common(SHOWN))}
-        rows = [_row(visit, name, conflicts[name]) for name in names if visit.may_read(name)]
+        rows = await together([_row(visit, n, conflicts[n]) for n in names if visit.may_read(n)])
         rows.sort(key=lambda row: (-row.waiters, -row.conflicts, row.name))
         return Ranking(rows[:SHOWN], is_sample or not has_all_queues, has_audit)
 
     async def _follow(self, visit: Visit, prefix: str) -> _Tail:
         async with self._budget.lock:
             now_s = time.monotonic()
-            tail = self._tails.pop(prefix, None)
+            key = (visit.status["cluster_id"], prefix)
+            tail = self._tails.pop(key, None)
             if tail is None or tail.read_s < now_s - RECENT_S:
                 tail = _Tail(self._recent_index(visit))
-            self._tails[prefix] = tail
+            self._tails[key] = tail
             if len(self._tails) > TAILS_KEPT_MAX:
                 self._tails.popitem(last=False)
             tail.is_behind |= tail.read_s < now_s - READ_EVERY_S
@@ -108,9 +115,9 @@ class Contention:
 
     def _recent_index(self, visit: Visit) -> int:
         samples, periods = self._sampler.samples, RECENT_S // ACTIVITY_PERIOD_S
-        if len(samples) >= periods:
+        if visit.is_own and len(samples) >= periods:
             return samples[-periods].applied_index + 1
-        return max(1, visit.replica.applied_index - FIRST_ENTRIES)
+        return max(1, int(visit.status["applied_index"]) - FIRST_ENTRIES)
 
     async def _read(self, visit: Visit, prefix: str, tail: _Tail) -> None:
         try:
@@ -144,7 +151,11 @@ async def _longest_queues(visit: Visit) -> tuple[list[str], bool]:
     return longest, len(names) < QUEUES_READ_MAX
 
 
-def _row(visit: Visit, name: str, conflicts: int) -> Contended:
+async def _row(visit: Visit, name: str, conflicts: int) -> Contended:
+    if not visit.is_own:
+        lock, page = await visit.client.get(DescribeRequest(name, "", 1, True), visit.caller)
+        holder = (lock.owner, lock.since_us) if lock else (None, 0)
+        return Contended(name, page.waiters, conflicts, *holder)
     table = visit.replica.table
     waiters = table.queues.length(name)
     if (grant := table.lookup(name)) is None:

@@ -71,8 +71,7 @@ class Search:
 
     async def read_older(self, visit: Visit, budget: AuditBudget) -> None:
         """Extend the range backwards."""
-        oldest = visit.replica.recorder.oldest
-        oldest_index = oldest.entry_index if oldest else 1
+        oldest_index = visit.status.get("audit_first_index", 1)
         first = self.first
         self.is_whole = first <= oldest_index
         while self.goes_on and budget.allows:
@@ -110,17 +109,18 @@ class Histories:
 
     def __init__(self, budget: AuditBudget) -> None:
         self._budget = budget
-        self._searches: OrderedDict[tuple[str, bool], Search] = OrderedDict()
+        self._searches: OrderedDict[tuple[str, str, bool], Search] = OrderedDict()
 
     async def advance(self, visit: Visit, name: str) -> Search:
         """Continue the search for a lock that the node has just described to the visitor."""
-        budget, replica = self._budget, visit.replica
+        budget = self._budget
         # A deadlock's record names other locks, but only to those who may read them all.
-        key = (name, visit.reads_all)
+        key = (visit.status["cluster_id"], name, visit.reads_all)
         async with budget.lock:
             search, may_read = self._searches.pop(key, None), budget.allows
             if search is None or (search.is_behind and may_read):
-                end = replica.recorder.recorded_index or replica.applied_index
+                recorded_index = visit.replica.recorder.recorded_index if visit.is_own else 0
+                end = recorded_index or visit.status["applied_index"]
                 search = Search(name, max(1, end - FIRST_ENTRIES))
             self._searches[key] = search
             if len(self._searches) > SEARCHES_KEPT_MAX:

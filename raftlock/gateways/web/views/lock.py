@@ -32,9 +32,11 @@ class Lock(NamedTuple):
 
 
 async def describe(visit: Visit, query: Mapping[str, str], histories: Histories) -> Lock:
-    """Read a lock from the leader, or from this node's table while it is cut off."""
+    """Read a lock from the leader, or from the table of the shard's node while that is cut off."""
     name = query["lock"]
     check_text(name, "lock", RESOURCE_SIZE_MAX, NAME)
+    if not visit.status:
+        raise NotServed(unknown=False, why=visit.router.label(visit.shard) + visit.why_cut_off)
     cursors = {part: query.get(part, "") for part in ("holders", "queue")}
     first = second = await _page(visit, name, cursors["holders"])
     if first.waiters and (cursors["queue"] or first.cursor):
@@ -47,7 +49,7 @@ async def describe(visit: Visit, query: Mapping[str, str], histories: Histories)
     }
     search, problem = None, ""
     try:
-        search = await histories.advance(visit, name) if visit.replica.recorder.on else None
+        search = await histories.advance(visit, name) if visit.has_audit else None
     except InvalidCredentials:
         raise
     except NotServed as error:

@@ -35,13 +35,18 @@ class Health(NamedTuple):
     nodes: list[Node]
     notices: list[tuple[Tone, str]]
     status: Mapping[str, Any]
-    """This node's answer to NODE_STATUS."""
+    """The answer of the shard's node to NODE_STATUS. Empty if none can be reached."""
 
 
 def health(visit: Visit) -> Health:
     """Judge the cluster by its leader's view, or by this node's connections if it is cut off."""
-    status = visit.replica.status.report()
-    notices = list(_notices(status))
+    status = visit.status
+    if not status:
+        return Health("Unreachable", "bad", [], [], status)
+    notices = list(_notices(status, "This node" if visit.is_own else f"Node {status['id']}"))
+    if visit.cluster is None and not visit.is_own:
+        node = Node(status["id"], status["address"], _role(status["role"]), "Cut off", "bad")
+        return Health("No leader", "bad", [node], notices, status)
     if visit.cluster is None:
         return Health("Cut off", "bad", list(_as_reached(visit)), notices, status)
     nodes = [_as_led(visit, member, status) for member in visit.cluster.members]
@@ -82,15 +87,20 @@ def _as_reached(visit: Visit) -> Iterator[Node]:
     for member in replica.raft.membership.members:
         node_id, address = member.node_id, member.client_address
         if node_id == replica.config.node_id:
-            role = replica.status.role.replace("_", "-").capitalize()
-            yield Node(node_id, address, role, "Cut off", "bad")
+            yield Node(node_id, address, _role(replica.status.role), "Cut off", "bad")
         elif replica.reaches(node_id):
             yield Node(node_id, address, "Unknown", "Connected, health unknown", "plain")
         else:
             yield Node(node_id, address, "Unknown", "Not reachable from here", "bad")
 
 
-def _notices(status: Mapping[str, Any]) -> Iterator[tuple[Tone, str]]:
+def _role(name: str) -> str:
+    return name.replace("_", "-").capitalize()
+
+
+def _notices(status: Mapping[str, Any], node: str) -> Iterator[tuple[Tone, str]]:
+    if status.get("set_id") == "":
+        yield "bad", "This shard has not joined its set. Its leader's log says what it waits for."
     if wait_ms := status.get("refuses_ms"):
         yield "bad", f"The cluster was recovered, and grants no locks for {duration(wait_ms)} more."
     share = status["table_size"] / status["table_size_max"] if status["table_size_max"] else 0
@@ -98,7 +108,7 @@ def _notices(status: Mapping[str, Any]) -> Iterator[tuple[Tone, str]]:
         text = f"The lock table is at {share:.0%} of its limit. Look for leaked locks."
         yield "bad" if share >= 1 else "warn", text
     if full := status.get("full"):
-        text = f"This node is out of space ({full}). As the leader, it refuses new locks."
+        text = f"{node} is out of space ({full}). As the leader, it refuses new locks."
         yield "bad" if status["role"] == "leader" else "warn", text
     for files in filter(None, status.get("reload_failed", "").split(",")):
-        yield "warn", f"This node could not reload its {files} files, and still uses the old ones."
+        yield "warn", f"{node} could not reload its {files} files, and still uses the old ones."

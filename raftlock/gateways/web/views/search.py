@@ -1,9 +1,10 @@
 """A page of locks by prefix or owner.
 
-Lists read this node's own table, so that a search on a follower builds its index there and not on the leader.
+Lists read this node's own table, so that a search on a follower builds its index there and not on the leader. In
+another shard they read the table of the node that this one is linked to.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from raftlock.gateways.http.parsing import queries
@@ -11,6 +12,7 @@ from raftlock.gateways.http.parsing.fields import check_text, show, text_up_to
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.local.errors import Forbidden
 from raftlock.gateways.local.model import DescribeRequest, LockInfo
+from raftlock.gateways.shards import lists
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
 
@@ -32,16 +34,19 @@ class Results(NamedTuple):
     by: str
     text: str
     is_large: bool
+    shards: Sequence[Visit]
     state: str
     """`listed`, `unasked` (a large table, and no search yet), `indexing` or `forbidden`."""
     rows: list[tuple[LockInfo, int]]
-    """Each with the number of its name's other holders."""
+    """Each with the number of its name's other holders, which is negative if the name is another shard's."""
     cursor: str = ""
     next_cursor: str = ""
+    left_out: Sequence[int] = ()
+    """The shards that could have matches, but cannot be reached."""
 
 
-async def find(visit: Visit, query: Mapping[str, str]) -> Results:
-    """Return one page. It never waits for an index."""
+async def find(visit: Visit, visits: Sequence[Visit], query: Mapping[str, str]) -> Results:
+    """Return one page of all shards, to each of which there is one of the `visits`. It never waits for an index."""
     by, cursor = query.get("by", "name"), query.get("cursor", "")
     if by not in FILTERS:
         raise bad_field("by", f"{show(by)} is not allowed", ", ".join(FILTERS))
@@ -50,23 +55,30 @@ async def find(visit: Visit, query: Mapping[str, str]) -> Results:
     if not text and by == "name" and visit.readable:
         text = visit.readable[0]
     table = visit.replica.table
+    # Names spread evenly, so the other shards' tables are as large.
     is_large = table.grants.name_count >= LARGE_TABLE
+    results = Results(by, text, is_large, visits, "unasked", [])
     if is_large and not (query.get("q") or query.get("all")):
-        return Results(by, text, is_large, "unasked", [])
+        return results
     field, shown = FILTERS[by if text else "name"]
     request = queries.page(
         {field: text, "show": shown, "cursor": cursor, "limit": str(SHOWN), "stale": "true"}
     )
+    router = visit.router
+    needed = lists.shards_of(router, request)
+    reached = [number for number in needed if visits[number].status]
+    results = results._replace(left_out=[number for number in needed if number not in reached])
     try:
-        page = await visit.client.list_locks(request, visit.caller, patience_s=PATIENCE_S)
+        page = await lists.list_locks(router, reached, request, visit.caller, patience_s=PATIENCE_S)
     except Forbidden:
-        return Results(by, text, is_large, "forbidden", [])
+        return results._replace(state="forbidden")
     locks, state = page.locks, "listed"
-    if not locks and page.cursor and table.index.wants_turn:
+    is_held_up = visit.is_sharded and lists.is_held_up(request, page)
+    if not locks and page.cursor and (table.index.wants_turn or is_held_up):
         state = "indexing"
-        if by == "name" and text:
+        if by == "name" and text and router.number_of(text) in reached:
             # An exact name needs no index.
-            found = await visit.client.get(DescribeRequest(text, "", 1, True), visit.caller)
+            found = await router.of(text).get(DescribeRequest(text, "", 1, True), visit.caller)
             locks = [found.lock] if found.lock else []
     rows = [(info, table.grants.holder_count(info.resource) - 1) for info in locks]
-    return Results(by, text, is_large, state, rows, cursor, page.cursor)
+    return results._replace(state=state, rows=rows, cursor=cursor, next_cursor=page.cursor)

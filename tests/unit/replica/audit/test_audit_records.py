@@ -206,7 +206,7 @@ def test_a_wrong_query_is_named(query: dict[str, str], field: str) -> None:
 def test_a_time_beyond_all_records_is_one(until: str) -> None:
     """Who wants all records up to now and later says so with any date; the next page has the same question."""
     page = http.records_page({"until": until})
-    link = http.next_path(page, 8, 2)
+    link = http.next_path(page, [(8, 2)])
     again = http.records_page(dict(parse_qsl(link.partition("?")[2])))
 
     check_request((int(Op.AUDIT_READ), 1, *page))
@@ -220,7 +220,7 @@ def test_a_query_is_a_request_and_the_next_page_the_same_question() -> None:
         "since": "2026-11-25T13:00:00 01:00", "until": "2026-11-26", "from": "5.6", "limit": "9",
     }  # fmt: skip
     page = http.records_page(query)
-    link = http.next_path(page, 8, 2)
+    link = http.next_path(page, [(8, 2)])
     names = dict(part.split("=") for part in link.partition("?")[2].split("&"))
 
     check_request((int(Op.AUDIT_READ), 1, *page))

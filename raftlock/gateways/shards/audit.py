@@ -1,0 +1,72 @@
+"""Pages of audit records over several shards: each shard's in log order, and merged by their leaders' clocks."""
+
+import heapq
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import islice, takewhile
+from typing import Any, NamedTuple
+
+from raftlock.gateways.local.errors import AuditDisabled
+from raftlock.gateways.local.model import AuditPage, AuditRequest, Caller
+from raftlock.gateways.shards.router import Router, share_of_page, together
+
+type Place = tuple[int, int]
+"""A log index, and a record's position in that entry."""
+type Record = dict[str, Any]
+
+
+class MergedPage(NamedTuple):
+    """A page of the records of several shards."""
+
+    records: list[tuple[int, Record]]
+    """Each with the number of its shard."""
+    parts: dict[int, AuditPage]
+    """What it has of each shard."""
+
+
+async def read_audit(
+    router: Router, places: Mapping[int, Place], request: AuditRequest, caller: Caller
+) -> MergedPage:
+    """Return the records that follow a place in each of some shards."""
+    limit = share_of_page(request.limit, len(places))
+
+    async def read(shard: int, place: Place) -> AuditPage:
+        part = request._replace(from_index=place[0], from_position=place[1], limit=limit)
+        try:
+            return await router.clients[shard].read_audit(part, caller)
+        except AuditDisabled as error:
+            raise AuditDisabled(router.label(shard) + error.why) from None
+
+    pages = await together([read(shard, place) for shard, place in places.items()])
+    return merge(dict(zip(places, pages, strict=True)), request.limit)
+
+
+def merge(pages: Mapping[int, AuditPage], limit: int) -> MergedPage:
+    """Merge up to where a shard has records that were not read, since those may be older than the others' next."""
+    rows = heapq.merge(*(_rows(shard, page) for shard, page in pages.items()), key=lambda r: r[0])
+    known = islice(takewhile(lambda row: row[2], rows), limit)
+    records = [(shard, record) for _, shard, record in known]
+    counts = Counter(shard for shard, _ in records)
+    return MergedPage(records, {shard: _cut(page, counts[shard]) for shard, page in pages.items()})
+
+
+def _rows(shard: int, page: AuditPage) -> Iterator[tuple[str, int, Record]]:
+    """Yield (time, shard, record), and last an empty record, which sorts first, if the shard has more."""
+    for record in page.records:
+        yield record["time"], shard, record
+    if not page.complete:
+        yield "", shard, {}
+
+
+def _cut(page: AuditPage, count: int) -> AuditPage:
+    """Return a page that ends after its first records."""
+    if count == len(page.records):
+        return page
+    index, position = page.records[count]["index"], page.records[count]["position"]
+    return page._replace(
+        records=page.records[:count],
+        next_index=index,
+        next_position=position,
+        complete=False,
+        spans=[(first, min(last, index)) for first, last in page.spans if first <= index],
+    )

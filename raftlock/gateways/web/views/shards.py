@@ -1,0 +1,63 @@
+"""The table of a set's shards."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from raftlock.gateways.web.views.nodes import Health, Tone, health
+from raftlock.gateways.web.visit import Visit
+from raftlock_wire.limits import ACTIVITY_PERIOD_S
+
+
+class Shard(NamedTuple):
+    """One row. A value is None if it is not known."""
+
+    number: int
+    health: Health
+    why: str
+    """Why it has no leader or cannot be reached."""
+    leader: str | None
+    """Its client address."""
+    nodes_up: int | None
+    grants_per_s: float | None
+    renewals_per_s: float | None
+    refusals_per_s: float | None
+    p99_ms: float | None
+
+
+class Summary(NamedTuple):
+    """The top of a set's overview."""
+
+    verdict: str
+    tone: Tone
+    shards: list[Shard]
+
+
+def summary(visits: Sequence[Visit]) -> Summary:
+    """Judge a set by its worst shards."""
+    shards = [_row(visit) for visit in visits]
+    if down := sum(shard.health.tone == "bad" for shard in shards):
+        return Summary(f"{down} of {len(shards)} not granting locks", "bad", shards)
+    if any(shard.health.tone != "good" for shard in shards):
+        return Summary("Needs attention", "warn", shards)
+    return Summary("Healthy", "good", shards)
+
+
+def _row(visit: Visit) -> Shard:
+    judged, cluster = health(visit), visit.cluster
+    latest = cluster.activity[-1] if cluster and cluster.activity else None
+
+    def scaled(field: str, per: int) -> float | None:
+        value = getattr(latest, field, None)
+        return None if value is None else value / per
+
+    return Shard(
+        number=visit.shard,
+        health=judged,
+        why=visit.why_cut_off,
+        leader=next((n.address for n in judged.nodes if cluster and n.role == "Leader"), None),
+        nodes_up=sum(node.tone != "bad" for node in judged.nodes) if cluster else None,
+        grants_per_s=scaled("grants", ACTIVITY_PERIOD_S),
+        renewals_per_s=scaled("renewals", ACTIVITY_PERIOD_S),
+        refusals_per_s=scaled("refusals", ACTIVITY_PERIOD_S),
+        p99_ms=scaled("p99_us", 1_000),
+    )

@@ -1,0 +1,140 @@
+"""HTTP through shard 0, while the nodes of shard 1 fail."""
+
+import asyncio
+import contextlib
+import shutil
+import signal
+
+import aiohttp
+import pytest
+
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+from tests.e2e.routed.conftest import HANG_S, Api, logs_of, until
+from tests.e2e.shard_set import ShardSet
+from tests.e2e.test_shards import called
+
+pytestmark = [pytest.mark.e2e]
+
+
+@contextlib.asynccontextmanager
+async def running(folder, *, nodes):
+    """Yield a set whose shard 1 has so many nodes, and a client of the only node of shard 0."""
+    shards = ShardSet(folder)
+    shards.shards[1].ids = tuple(range(1, nodes + 1))
+    try:
+        await asyncio.to_thread(shards.start_all)
+        async with aiohttp.ClientSession() as session, asyncio.timeout(3 * HANG_S):
+            yield shards, Api(session, shards.shards[0].http(1))
+        assert "Traceback" not in logs_of(shards)
+    finally:
+        shards.stop_all()
+
+
+async def linked_node(api):
+    status = await until(lambda: api.get("Status", "/statusz", shard=1), lambda s: "members" in s)
+    return status["id"]
+
+
+@pytest.mark.parametrize(
+    "how",
+    [
+        signal.SIGKILL,
+        pytest.param(signal.SIGTERM, marks=pytest.mark.slow),
+        pytest.param(signal.SIGSTOP, marks=pytest.mark.slow),
+    ],
+    ids=lambda how: how.name,
+)
+async def test_waiters_and_watches_outlive_the_linked_node(tmp_path, how):
+    async with running(tmp_path, nodes=5 if how == signal.SIGKILL else 3) as (shards, api):
+        remote, name = shards.shards[1], shards.name_on(1)
+        grant = await api.hold(name)
+        waiters = []
+        for owner, key in (("leaves", None), ("plain", None), ("keyed", "k")):
+            wait = api.acquire(name, owner, key=key, blocking=True, timeout=600)
+            waiters.append(asyncio.create_task(wait))
+            await api.has_waiters(name, len(waiters))
+        async with api.watch(prefix="") as events:
+            await events.through("synced")
+
+            remote.signal(lost := await linked_node(api), how)
+            await until(lambda: linked_node(api), lambda node_id: node_id != lost)
+            if how == signal.SIGKILL:
+                remote.kill(await remote.leader(other_than=lost))
+            waiters.pop(0).cancel()
+            await api.has_waiters(name, 2)
+
+            for waiter in waiters:
+                assert (await api.post("release", grant))["success"]
+                granted = await waiter
+                assert granted.get("lockToken", 0) > grant["lockToken"], granted
+                grant["lockToken"] = granted["lockToken"]
+            kinds = [kind for _ in waiters for kind, _ in await events.through("taken_up")]
+        assert kinds == ["ended", "offered", "taken_up"] * 2
+
+
+async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):
+    async with running(tmp_path, nodes=1) as (shards, api):
+        remote, own, name = shards.shards[1], shards.name_on(0), shards.name_on(1)
+        grant = await api.hold(name)
+        waiter = asyncio.create_task(api.acquire(name, blocking=True, timeout=600))
+        await api.has_waiters(name, 1)
+        async with api.watch(prefix="") as events:
+            await events.through("synced")
+
+            remote.kill(1)
+            await api.hold(own)
+            overview = await api.shown("Shard 1 Unreachable")
+            *problems, page, search, seen = await asyncio.gather(
+                waiter,
+                api.acquire(name),
+                api.get("Locks", "/api/v1/locks"),
+                api.get("Records", "/api/v1/audit"),
+                api.shown("Unavailable", lock=name),
+                api.shown("are missing from this list", view="locks"),
+                events.through("closed"),
+            )
+
+        assert [problem["outcome"] for problem in problems] == ["unknown", *["not_taken"] * 3]
+        assert all(problem["detail"].startswith("shard 1: ") for problem in problems)
+        assert seen == [("granted", own), ("closed", "disconnected")]
+        assert ("Shard 0 Healthy" in overview, "shard 1: " in page, own in search) == (True,) * 3
+        assert len((await api.get("Locks", "/api/v1/locks", shard=0))["locks"]) == 1
+
+        # The waiter that was told "unknown" is withdrawn once its shard is back.
+        remote.start(1)
+        await api.has_waiters(name, 0)
+        assert (await api.post("release", grant))["released"]
+
+
+@pytest.mark.slow
+async def test_a_waiter_does_not_move_to_a_cluster_that_replaces_its_shard(tmp_path):
+    async with running(tmp_path, nodes=1) as (shards, api):
+        remote, name = shards.shards[1], shards.name_on(1)
+        old_id = (await api.get("Status", "/statusz", shard=1))["cluster_id"]
+        await api.hold(name)
+        waiter = asyncio.create_task(api.acquire(name, blocking=True, timeout=600))
+        await api.has_waiters(name, 1)
+
+        remote.kill(1)
+        shutil.rmtree(remote.folder / "node-1")
+        await asyncio.to_thread(remote.start_all)
+        await remote.leader()
+        new_id = (await asyncio.to_thread(remote.status, 1)).cluster_id
+
+        def replace():
+            with called(shards.shards[0]) as caller:
+                assert caller.ask(Op.REPLACE_SHARD, 1, old_id, new_id, "lost")[1] == Status.OK
+
+        await asyncio.to_thread(replace)
+
+        assert (await waiter)["outcome"] == "unknown"
+        await until(
+            lambda: api.get("Status", "/statusz", shard=1), lambda s: s.get("cluster_id") == new_id
+        )
+        # Its withdrawal has been given up, and not sent to a cluster in which its session's ID is another's.
+        gauge = "raftlock_http_withdrawals_in_progress 0"
+        await until(
+            lambda: asyncio.to_thread(shards.shards[0].get, 1, "/metrics"),
+            lambda got: gauge in got[1],
+        )
