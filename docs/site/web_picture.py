@@ -1,12 +1,14 @@
 """Takes the pictures of the web page: `python -m docs.site.web_picture`.
 
-It runs a temporary cluster under a small workload for two minutes, which fills the charts.
+It runs a temporary cluster, or a set of shards, under a small workload for two minutes, which fills the charts.
 """
 
 import asyncio
 import json
 import math
+import os
 import random
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,6 +21,7 @@ import click
 from PIL import Image
 
 from raftlock.client import AsyncClient
+from raftlock.client.async_client import fetch_status
 from raftlock.testing.browser import chromium, chromium_path
 
 IMAGES = Path(__file__).parents[1] / "images"
@@ -27,16 +30,18 @@ PICTURES = {
     "web-lock.png": ("?lock=billing/monthly-invoices", "#coverage:has-text('Searched all')"),
 }
 """The query of each, and what appears when the page has read the audit log."""
+SHARD_PICTURES = {"web-shards.png": ("", "#shard-2:has-text('Unreachable')")}
+SHARDS = 3
 WIDTH, HEIGHT = 1_120, 880
 CHARTS_FULL_S = 122
 
 
 @contextmanager
-def cluster(base_port: int) -> Iterator[tuple[list[str], list[str]]]:
-    """Run three nodes, and yield their client addresses and the URLs of their pages."""
+def cluster(base_port: int, shards: int) -> Iterator[tuple[list[str], list[str]]]:
+    """Run three nodes for each shard, and yield their client addresses and the URLs of their pages."""
     with tempfile.TemporaryDirectory() as data:
         command = [sys.executable, "-m", "raftlock.cli.main", "dev", "--json", "--data", data]
-        command += ["--base-port", str(base_port)]
+        command += ["--base-port", str(base_port), "--shards", str(shards), "--no-restart"]
         command += ["--election-min-ms", "1500", "--election-max-ms", "2000"]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as dev:
             try:
@@ -101,13 +106,13 @@ async def work(client: AsyncClient) -> None:
             group.create_task(contend(client, "cron/reindex", f"scheduler-{number}", 0.5, 0))
 
 
-async def photograph(browser_path: str, url: str) -> None:
+async def photograph(browser_path: str, url: str, pictures: dict[str, tuple[str, str]]) -> None:
     """Save the pictures."""
     async with chromium(browser_path) as browser:
         page = await browser.new_page(
             viewport={"width": WIDTH, "height": HEIGHT}, device_scale_factor=1.5
         )
-        for name, (query, last_part) in PICTURES.items():
+        for name, (query, last_part) in pictures.items():
             await page.goto(f"{url}/{query}")
             await page.wait_for_selector(last_part, timeout=120_000)
             await page.screenshot(path=IMAGES / name, full_page=True)
@@ -125,22 +130,37 @@ async def stage(endpoints: list[str], browser_path: str, url: str) -> None:
     async with AsyncClient(endpoints) as client:
         working = asyncio.create_task(work(client))
         await asyncio.sleep(CHARTS_FULL_S)
-        await photograph(browser_path, url)
+        await photograph(browser_path, url, PICTURES)
         working.cancel()
         with suppress(asyncio.CancelledError):
             await working
 
 
+async def stage_shards(endpoints: list[str], browser_path: str, url: str) -> None:
+    """Take the picture of a set just after its last shard has died."""
+    async with AsyncClient(endpoints) as client:
+        working = asyncio.create_task(work(client))
+        await asyncio.sleep(CHARTS_FULL_S)
+        if working.done():
+            raise click.ClickException(f"the workload has failed: {working.exception()!r}")
+        for endpoint in endpoints[-len(endpoints) // SHARDS :]:
+            os.kill((await fetch_status(endpoint, timeout=5)).pid, signal.SIGKILL)
+        await photograph(browser_path, url, SHARD_PICTURES)
+        working.cancel()
+        await asyncio.gather(working, return_exceptions=True)
+
+
 @click.command()
 @click.option("--base-port", default=27_401, show_default=True, help="As for `raftlock dev`.")
-def main(base_port: int) -> None:
+@click.option("--shards", is_flag=True, help="Write web-shards.png instead.")
+def main(base_port: int, *, shards: bool) -> None:
     """Write docs/images/web.png and web-lock.png."""
     browser_path = chromium_path()
     if browser_path is None:
         raise click.ClickException("chromium is not on PATH")
-    with cluster(base_port) as (endpoints, pages):
-        asyncio.run(stage(endpoints, browser_path, pages[0]))
-    for name in PICTURES:
+    with cluster(base_port, SHARDS if shards else 1) as (endpoints, pages):
+        asyncio.run((stage_shards if shards else stage)(endpoints, browser_path, pages[0]))
+    for name in SHARD_PICTURES if shards else PICTURES:
         shrink(IMAGES / name)
 
 

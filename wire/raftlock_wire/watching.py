@@ -6,6 +6,7 @@ from typing import Any, NamedTuple, Self
 
 from raftlock_wire.checks import check_cursor
 from raftlock_wire.errors import BadField
+from raftlock_wire.limits import SHARDS_MAX
 
 
 class Kind(StrEnum):
@@ -61,6 +62,13 @@ class Cursor(NamedTuple):
         except ValueError, BadField:
             raise BadField(field, f"{text[:60]!r} is not CLUSTER:INDEX:POSITION") from None
         return cursor
+
+
+def cursors_in(text: str) -> list[Cursor]:
+    """Return the shards' cursors that a watch's cursor consists of. Raise BadField."""
+    if text.count(",") >= SHARDS_MAX:
+        raise BadField("cursor", f"{text[:60]!r} has more than {SHARDS_MAX} parts")
+    return [Cursor.parse(part, "cursor") for part in text.split(",")]
 
 
 class Change(NamedTuple):

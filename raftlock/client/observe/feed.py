@@ -12,8 +12,8 @@ from raftlock.client.core.watch import Changes, Subscription, WatchSession
 from raftlock.client.errors import RaftlockError, Unavailable
 from raftlock.client.net.reconnect import Link
 from raftlock.client.net.router import Router
-from raftlock.client.observe.merger import Merger, cursors_in
-from raftlock_wire.watching import Cursor
+from raftlock.client.observe.merger import Merger
+from raftlock_wire.watching import Cursor, cursors_in
 
 
 class Wanted(NamedTuple):

@@ -8,18 +8,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftlock.client.core.changes import Change
-from raftlock_wire.errors import BadField
-from raftlock_wire.limits import SHARDS_MAX
 from raftlock_wire.watching import Cursor, Kind
 
 type _Holders = dict[tuple[str, int], Change]
-
-
-def cursors_in(text: str) -> list[Cursor]:
-    """Return the shards' cursors that a watch's cursor consists of. Raise BadField."""
-    if text.count(",") >= SHARDS_MAX:
-        raise BadField("cursor", f"{text[:60]!r} has more than {SHARDS_MAX} parts")
-    return [Cursor.parse(part, "cursor") for part in text.split(",")]
 
 
 class Merger:

@@ -7,8 +7,8 @@ from raftlock.client.core.changes import Change
 from raftlock.client.errors import ClientClosed
 from raftlock.client.net.router import Router
 from raftlock.client.observe.feed import Feed, Lines, Wanted
-from raftlock.client.observe.merger import cursors_in
 from raftlock_wire import limits
+from raftlock_wire.watching import cursors_in
 
 
 def _wanted(name: str | None, prefix: str | None, cursor: str | None, shard: int | None) -> Wanted:

@@ -15,16 +15,17 @@ from raftlock.transport.frames import why_too_large
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import FRAME_SIZE_MAX, PEER_FRAME_SIZE_MAX
 
-CHANNELS_MAX = 65_536
-"""Callers of all other shards' gateways on one node, including idle ones."""
 FRAMES_WHILE_PAUSED_MAX = 16
 """One channel cannot pause the link. A gateway sends it one request at a time, so only retries come on top."""
 
 
 class ClientCount(Protocol):
-    """The descriptors of the client port, of which each link takes one."""
+    """The node's budget for clients."""
 
     clients: int
+    """The descriptors of the client port, of which each link takes one."""
+    channels_max: int
+    """Callers on all links together, including idle ones."""
 
 
 class LinkHost(LocalNode, Protocol):
@@ -195,8 +196,8 @@ class InboundLink:
 
     def _attach(self, opened: Open) -> None:
         channel = Channel(self, opened)
-        if self._links.channel_count >= CHANNELS_MAX:
-            why = f"more than {CHANNELS_MAX} callers through other shards"
+        if self._links.channel_count >= (channels_max := self._node.descriptors.channels_max):
+            why = f"more than {channels_max} callers through other shards"
             self._node.complain(opened.address, "limit", why)
             channel.send(goodbye("refused", why))
             channel.close()

@@ -27,6 +27,8 @@ class Descriptors:
     ) -> None:
         self._most = most
         self.http_watches_max = most.http_watches
+        self.channels_max = most.clients
+        """Callers of other shards' gateways. They need no descriptor, but a client's memory."""
         handshakes = TLS_PORTS * handshakes_max(files) if tls else 0
         self._total = max(SHARED_MIN, files - FILES_OWN - handshakes)
         self._reserve = min(RESERVE, self._total // 4)

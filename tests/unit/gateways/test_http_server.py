@@ -255,7 +255,12 @@ async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Se
     applier = SimpleNamespace()
     raft = SimpleNamespace(leader_id=1)
     replica = SimpleNamespace(
-        placement=None, ready=True, serving=False, raft=raft, applier=applier, table=SimpleNamespace(refuses_ms=0)
+        placement=None,
+        ready=True,
+        serving=False,
+        raft=raft,
+        applier=applier,
+        table=SimpleNamespace(refuses_ms=0),
     )
     vars(server.node).update(replica=replica, stopping=False, gateway_is_down=False)
     now_us, hour_us = time.monotonic_ns() // 1_000, 3_600_000_000

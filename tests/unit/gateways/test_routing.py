@@ -87,13 +87,13 @@ async def test_one_shard_cannot_take_all_of_a_nodes_requests():
         server._admit(0, CALLER, Priority.WAIT)
 
 
-async def test_a_channel_beyond_its_bounds_is_closed_and_the_others_go_on(monkeypatch):
-    monkeypatch.setattr(inbound, "CHANNELS_MAX", 2)
+async def test_a_channel_beyond_its_bounds_is_closed_and_the_others_go_on():
     ports, frames, sent = [], [], []
     node = SimpleNamespace(
         attach=lambda port: ports.append(port) or "",
         client_frame=lambda port, payload: frames.append(port.address),
         client_disconnected=ports.remove,
+        descriptors=SimpleNamespace(channels_max=2),
         complain=lambda *_: None,
     )
     connection = SimpleNamespace(send=lambda payload: sent.extend(link.decode(payload)))

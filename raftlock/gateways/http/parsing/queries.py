@@ -19,7 +19,7 @@ from raftlock.gateways.shards.watch import Wanted
 from raftlock_wire import limits
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import ListBy
-from raftlock_wire.watching import Cursor
+from raftlock_wire.watching import Cursor, cursors_in
 
 PAGE_LIMIT_DEFAULT = 100
 LISTS = {
@@ -103,7 +103,7 @@ def _cursors(text: str, field: str) -> tuple[Cursor, ...]:
         return ()
     if text.isascii():
         with contextlib.suppress(BadField):
-            return tuple(map(Cursor.parse, text.split(BETWEEN_SHARDS)))
+            return tuple(cursors_in(text))
     raise bad_field(field, f"{show(text)} is not allowed", EVENT_ID)
 
 
