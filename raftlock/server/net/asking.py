@@ -60,9 +60,10 @@ async def conversation(
                 writer.abort()
     except (asyncio.IncompleteReadError, ConnectionResetError) as error:
         hint = "is it a peer port, with the same TLS settings and release as this node?"
-        raise NoAnswer(f"{HUNG_UP} ({hint})") from error
+        # The reader keeps the error, whose traceback would keep the reader: a cycle, which a node never collects.
+        raise NoAnswer(f"{HUNG_UP} ({hint})") from error.with_traceback(None)
     except OSError as error:
-        raise NoAnswer(why_of(error)) from error
+        raise NoAnswer(why_of(error)) from error.with_traceback(None)
     except BadFrame as error:
         raise NoAnswer(_NOT_A_PEER_PORT) from error
 
