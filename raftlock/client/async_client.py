@@ -389,7 +389,11 @@ class AsyncClient(Acquiring):
         self._check_process()
         if not self._router.count:
             return None
-        return self._channel_of(resource).core.held_under(resource, token)
+        channel = self._channel_of(resource)
+        if (handle := channel.core.held_under(resource, token)) is not None:
+            # The task that acquired it may not have resumed yet.
+            handle.channel = channel
+        return handle
 
     def deadline_us(self, handle: Handle) -> int:
         """Internal: return a handle's deadline on the client's clock."""

@@ -136,7 +136,7 @@ async def test_a_slow_reader_has_a_bounded_backlog_and_misses_nothing(steady):
         kinds = [(await anext(quick)).kind for _ in range(80)]
 
         assert kinds == ["granted", "ended"] * 40
-        assert len(slow._feed.watch.backlog) <= 2 * BACKLOG_MAX
+        assert len(slow._feed.changes.backlog) <= 2 * BACKLOG_MAX
         assert [(await anext(slow)).resource for _ in range(80 * 64)] == names * 80
 
 

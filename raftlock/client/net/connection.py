@@ -75,6 +75,8 @@ class Connection(asyncio.Protocol):
             self.lost.set_result(None)
         if not self.hello.done():
             self.hello.set_exception(exc or ConnectionResetError("the node closed the connection"))
+            # Nobody waits for it if the attempt was cancelled, and asyncio would log that.
+            self.hello.exception()
 
     def data_received(self, data: bytes) -> None:
         """Handle the complete frames, and buffer the rest."""

@@ -100,8 +100,6 @@ class Link:
         """What `settle` waits for. `flush` sets it when no call is unfinished."""
         self._follow_from = 0.0
         self.wire: Connection | None = None
-        self.endpoint = ""
-        """Where `wire` leads."""
         self.failures: dict[str, str] = {}
         """The latest failure of each endpoint since a leader was last reached."""
         self._rejection: tuple[Any, ...] = ()
@@ -161,8 +159,9 @@ class Link:
             known = self._preferred()
             if tried >= self._address_count(known):
                 known = self._all_known()
-                if self._guide.set is not None and self._core.is_needed:
-                    self._guide.set.survey_soon(key)
+                shards = self._guide.set
+                if shards and tried >= self._address_count(known) and self._core.is_needed:
+                    shards.survey_soon(key)
             if wanted is None and known[position % len(known)] == left:
                 # Skip the node just left: a stopped process accepts connections but never answers.
                 position += 1
@@ -188,7 +187,7 @@ class Link:
                 self.failures.pop(endpoint, None)
                 self._guide.greeted(self, endpoint, answer)
                 self._adopt(wire, key, answer)
-                left = self.endpoint = endpoint
+                left = endpoint
                 wanted = await self._stay(endpoint, hello_s)
                 if self._core.leader_id:
                     tried = 0
@@ -240,7 +239,9 @@ class Link:
         if (shards := self._guide.set) is None:
             return list(dict.fromkeys([*self._endpoints, *members]))
         is_current = shards.directory.routes[self.shard].cluster_id == self._core.cluster_id
-        return shards.directory.addresses(self.shard, members if is_current else ())
+        return shards.directory.addresses(
+            self.shard, members if is_current else (), search=self._core.is_needed
+        )
 
     def _expected(self, endpoint: str, *, follows: bool) -> str | None:
         """Return the cluster ID for a hello, or None if the endpoint may lead to any cluster."""

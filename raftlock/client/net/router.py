@@ -13,6 +13,7 @@ from raftlock.client.core.core import ClientSession
 from raftlock.client.core.retry import REQUESTS_MAX
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, TooManyRequests, Unavailable
 from raftlock.client.net.connection import HELLO_COUNT_MIN
+from raftlock.client.net.credential import Credential
 from raftlock.client.net.reconnect import Link
 from raftlock_wire import limits
 
@@ -68,8 +69,6 @@ class Router:
         """The channel that finds the service."""
         self._spare: Channel | None = self.first
         """The first channel, until a call uses it or another shard is connected."""
-        self._latest = self.first.link
-        """The link whose hello was accepted last."""
         self.on_recount: Callable[[], None] = lambda: None
         self.started = False
 
@@ -88,6 +87,9 @@ class Router:
             self.check_shard(within)
         if self.set is None:
             return (0,)
+        if not (is_prefix or self.set.directory.set_id):
+            # No name is served before the set forms. Perhaps it has, or another endpoint leads to it.
+            self.set.survey_soon(self._credential.key)
         shard = self.set.shard_of_prefix(name) if is_prefix else self.set.shard_of(name)
         if within is None:
             return range(self.count) if shard is None else (shard,)
@@ -128,15 +130,21 @@ class Router:
         link = Link(core, endpoints, self.rng, self._tls, self._access_key, self, shard)
         if self.set is not None:
             # A new shard must not have to wait for the identity provider.
-            link.credential.adopt(self._latest.credential)
+            link.credential.adopt(self._credential)
         self._links[link] = None
         return link
+
+    @property
+    def _credential(self) -> Credential:
+        """That of a connected link if there is one, since its token is kept fresh."""
+        return next((link for link in self._links if link.wire), self.first.link).credential
 
     def drop(self, link: Link) -> None:
         """Stop a link in the background."""
         if link in self._links:
             del self._links[link]
-            stopping = asyncio.get_running_loop().create_task(link.stop())
+            # Eagerly, so that the link takes no further step: its shard may no longer exist.
+            stopping = asyncio.Task(link.stop(), loop=asyncio.get_running_loop(), eager_start=True)
             self._stopping.add(stopping)
             stopping.add_done_callback(self._stopping.discard)
 
@@ -185,7 +193,6 @@ class Router:
 
     def greeted(self, link: Link, endpoint: str, answer: tuple[Any, ...]) -> None:
         """Learn from an accepted hello. Raise Unavailable unless the link may use that node."""
-        self._latest = link
         if self.set is None and len(answer) > HELLO_COUNT_MIN:
             from raftlock.client.sharding.shard_set import Report, shard_map
 
@@ -238,7 +245,7 @@ class Router:
     async def refresh(self, timeout_s: float, *, force: bool = False) -> None:
         """Bring the map of a sharded service up to date, if a node answers in time."""
         if self.set is not None:
-            await self.set.refresh(self._latest.credential.key, timeout_s, force=force)
+            await self.set.refresh(self._credential.key, timeout_s, force=force)
 
     # Errors
 
@@ -255,6 +262,8 @@ class Router:
         """Return a core's error for the caller. An Unavailable has no message if nothing was sent."""
         if isinstance(error, Unavailable) and not str(error):
             return self.unreachable(channel)
+        if channel.retired and isinstance(error, OutcomeUnknown):
+            return OutcomeUnknown(f"the outcome is unknown, because {OTHER_COUNT}")
         return self.on_shard(channel.link, error)
 
     def on_shard[Error: RaftlockError](self, link: Link, error: Error) -> Error:

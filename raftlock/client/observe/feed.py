@@ -73,6 +73,11 @@ class Part(Subscription):
         self.line = line
         self._deliver = deliver
 
+    @property
+    def until_us(self) -> int | None:
+        """When it fails unless a node accepts it, or None if one has."""
+        return None if self.opening is None else self.opening.until_us
+
     def put(self, changes: list[Change], cursor: str | None) -> None:
         """Pass changes on instead of queueing them."""
         self._deliver(changes, cursor)
@@ -128,9 +133,9 @@ class Feed:
 
     def place_again(self) -> None:
         """Start on the shards of a new set. They do not know the cursor, so a `reset` follows."""
+        limits_us = (part.until_us for part in self._parts)
+        self._until_us = max(filter(None, limits_us), default=None)
         self._drop_parts()
-        if self._until_us is not None and self._cursor != self._wanted.cursor:
-            self._until_us = None
         self._place(None)
 
     def _place(self, rejection: RaftlockError | None) -> None:
@@ -174,8 +179,7 @@ class Feed:
         changes, stale = self._merger.add(stream, changes, cursor)
         for other in stale:
             old = self._parts[other]
-            until_us = None if old.opening is None else old.opening.until_us
-            self._parts[other] = self._open(other, old.line.link.shard, None, until_us)
+            self._parts[other] = self._open(other, old.line.link.shard, None, old.until_us)
             self._drop(old)
         self._cursor = self._merger.cursor or self._cursor
         self.changes.put(changes, self._cursor)

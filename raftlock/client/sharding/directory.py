@@ -1,9 +1,11 @@
 """What a client knows about a set of shards, and which hellos may change it. There is no I/O here."""
 
 from collections.abc import Iterable, Sequence
-from itertools import zip_longest
 
 from raftlock_wire.shards import ShardMap, ShardRoute
+
+type Source = tuple[str, str | None]
+"""An address, and the cluster ID for its hello. Only a configured endpoint goes without one."""
 
 
 class Directory:
@@ -18,6 +20,8 @@ class Directory:
         self._salt = salt
         self._seen_at: list[dict[str, None]] = [{} for _ in first.routes]
         """For each shard, the configured endpoints that have led to it."""
+        self._earlier: list[Sequence[str]] = [() for _ in first.routes]
+        """Each shard's previous addresses. Those may be the right ones, if a stale node spoke last."""
 
     def is_same_set(self, other: ShardMap | None) -> bool:
         """Return whether a node's map is of this set, perhaps from before or after it formed."""
@@ -41,7 +45,10 @@ class Directory:
         elif not self.set_id:
             self.set_id, self.routes = other.set_id, list(other.routes)
         else:
-            self.routes = list(map(_newer, self.routes, other.routes, strict=True))
+            for shard, (ours, theirs) in enumerate(zip(self.routes, other.routes, strict=True)):
+                self.routes[shard] = newer = _newer(ours, theirs)
+                if newer != ours:
+                    self._earlier[shard] = ours.addresses
 
     def preferred(self, shard: int) -> list[str]:
         """Return the addresses to try first for a shard.
@@ -49,33 +56,41 @@ class Directory:
         Configured endpoints that are known to lead there come before reported addresses, which a
         firewall may hide.
         """
-        reported = self._reported(shard)
-        configured = [e for e in self._endpoints if e in self._seen_at[shard] or e in reported]
-        return configured or reported or self.addresses(shard)
+        return self._configured(shard) or self._reported(shard) or self.addresses(shard)
 
-    def addresses(self, shard: int, members: Iterable[str] = ()) -> list[str]:
-        """Return every address that may lead to a shard. `members` are those that it last named itself."""
+    def addresses(
+        self, shard: int, members: Iterable[str] = (), *, search: bool = True
+    ) -> list[str]:
+        """Return every address that may lead to a shard. `members` are those that it last named itself.
+
+        Only a `search` includes configured endpoints that may as well be other shards'.
+        """
         taken = {address for route in self.routes for address in route.addresses}
-        reported = self._reported(shard)
-        seen = [e for e in self._endpoints if e in self._seen_at[shard] or e in reported]
-        unknown = [e for e in self._endpoints if e not in taken]
-        found = dict.fromkeys([*seen, *reported, *members, *unknown])
+        unknown = [e for e in self._endpoints if search and e not in taken]
+        found = dict.fromkeys(
+            [
+                *self._configured(shard),
+                *self._reported(shard),
+                *members,
+                *self._earlier[shard],
+                *unknown,
+            ]
+        )
         return list(found or self._endpoints)
 
-    def sources(self, connected: Iterable[tuple[str, int]]) -> list[tuple[str, str | None]]:
-        """Return where to ask for the map, and the cluster ID to ask with: None at a configured endpoint.
+    def sources(self) -> list[Source]:
+        """Return where to ask for the map, the configured endpoints first."""
+        reported = {
+            address: route.cluster_id
+            for shard, route in enumerate(self.routes)
+            for address in self._reported(shard)
+            if address not in self._endpoints
+        }
+        return [*((endpoint, None) for endpoint in self._endpoints), *reported.items()]
 
-        `connected` has the endpoint and shard of each open connection, which are likeliest to answer.
-        """
-        by_shard = [[(a, n) for a in self._reported(n)] for n in range(len(self.routes))]
-        reported = [pair for pairs in zip_longest(*by_shard) for pair in pairs if pair]
-        configured = [(endpoint, 0) for endpoint in self._endpoints]
-        return list(
-            dict.fromkeys(
-                (address, None if address in self._endpoints else self.routes[shard].cluster_id)
-                for address, shard in (*connected, *configured, *reported)
-            )
-        )
+    def _configured(self, shard: int) -> list[str]:
+        reported = self.routes[shard].addresses
+        return [e for e in self._endpoints if e in self._seen_at[shard] or e in reported]
 
     def _reported(self, shard: int) -> list[str]:
         # Without a cluster ID in the hello, a reported address could lead to any cluster.

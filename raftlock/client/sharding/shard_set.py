@@ -8,14 +8,14 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol
 
 from raftlock.client.net.connection import Connection
-from raftlock.client.sharding.directory import Directory
+from raftlock.client.sharding.directory import Directory, Source
 from raftlock.client.sharding.survey import Report, successor, survey
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.shards import ShardMap, mixed_keys, shard_map, shard_of, shard_of_prefix
 
 __all__ = ["Report", "ShardSet", "shard_map"]
 
-SURVEY_PAUSE_MIN_S, SURVEY_PAUSE_MAX_S = 0.25, 2.0
+SURVEY_PAUSE_MIN_S, SURVEY_PAUSE_MAX_S = 0.25, 4.0
 """The pause between surveys. It doubles, so that the clients of a dead shard do not flood the others."""
 FRESH_S = 1.0
 """A map that a node reported this recently is not fetched again for a caller."""
@@ -25,7 +25,6 @@ class Link(Protocol):
     """What a set needs from a client's link. `reconnect.Link` documents each member."""
 
     shard: int
-    endpoint: str
     wire: Connection | None
 
     def leave_unless(self, cluster_id: str) -> None: ...
@@ -83,26 +82,31 @@ class ShardSet:
 
     def survey_soon(self, key: str | None) -> None:
         """Fetch the map in the background, unless that was done a moment ago."""
-        if asyncio.get_running_loop().time() >= self._next_survey_s:
-            self._start_survey(key)
+        if self._surveying is None and asyncio.get_running_loop().time() >= self._next_survey_s:
+            sources = self.directory.sources()
+            # A node that was removed or cut off has a stale map, and must not be the one to answer
+            # every time.
+            self._rng.shuffle(sources)
+            self._start_survey(sources, key)
 
     async def refresh(self, key: str | None, timeout_s: float, *, force: bool = False) -> None:
         """Fetch the map unless it is fresh. If no node answers in time, the old one stays."""
         if force or asyncio.get_running_loop().time() >= self._learnt_s + FRESH_S:
-            await asyncio.wait({self._start_survey(key)}, timeout=timeout_s)
+            await asyncio.wait(
+                {self._start_survey(self.directory.sources(), key)}, timeout=timeout_s
+            )
 
-    def _start_survey(self, key: str | None) -> asyncio.Task[None]:
+    def _start_survey(self, sources: list[Source], key: str | None) -> asyncio.Task[None]:
         if self._surveying is None:
-            self._surveying = asyncio.get_running_loop().create_task(self._survey(key))
+            self._surveying = asyncio.get_running_loop().create_task(self._survey(sources, key))
         return self._surveying
 
-    async def _survey(self, key: str | None) -> None:
+    async def _survey(self, sources: list[Source], key: str | None) -> None:
         loop = asyncio.get_running_loop()
         if loop.time() > self._next_survey_s + SURVEY_PAUSE_MAX_S:
             self._pause_s = SURVEY_PAUSE_MIN_S
-        connected = [(link.endpoint, link.shard) for link in self._links if link.wire]
         try:
-            reports = await survey(self.directory, connected, self._dialer, self._tls, key)
+            reports = await survey(self.directory, sources, self._dialer, self._tls, key)
         finally:
             self._surveying = None
         self._next_survey_s = loop.time() + self._pause_s * (0.5 + self._rng.random())

@@ -2,12 +2,12 @@
 
 import asyncio
 import ssl
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftlock.client.errors import Refused, Unavailable
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello
-from raftlock.client.sharding.directory import Directory
+from raftlock.client.sharding.directory import Directory, Source
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.errors import WireError
 from raftlock_wire.shards import ShardMap, shard_map
@@ -26,7 +26,7 @@ class Report(NamedTuple):
 
 async def survey(
     directory: Directory,
-    connected: Iterable[tuple[str, int]],
+    sources: Sequence[Source],
     dialer: Dialer,
     tls: ssl.SSLContext | None,
     key: str | None,
@@ -34,11 +34,11 @@ async def survey(
     """Ask until a node answers that belongs to the directory's set and has seen it form, or all have been asked."""
     reports: list[Report] = []
     asking: set[asyncio.Task[Report | None]] = set()
-    sources = directory.sources(connected)[::-1]
+    unasked = list(reversed(sources))
     try:
-        while sources or asking:
-            if sources:
-                asking.add(asyncio.create_task(_ask(dialer, *sources.pop(), tls, key)))
+        while unasked or asking:
+            if unasked:
+                asking.add(asyncio.create_task(_ask(dialer, *unasked.pop(), tls, key)))
             done, asking = await asyncio.wait(
                 asking, timeout=STAGGER_S, return_when=asyncio.FIRST_COMPLETED
             )

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from raftlock.client import FencingGuard, StaleToken
+from raftlock_wire.shards import shard_of
 
 
 def accepts(guard, resource, token, *, read):
@@ -48,3 +49,15 @@ def test_a_guard_never_accepts_a_stale_token(resources_max):
         if accepted:
             seen[resource] = max(seen[resource], token)
             written[resource] = written[resource] if read else token
+
+
+@pytest.mark.parametrize("count", [2, 3, 63, 64])
+def test_evicted_tokens_of_one_shard_do_not_fence_another(count):
+    guard = FencingGuard(resources_max=1)
+    names = [f"name-{n}" for n in range(5_000)]
+    tokens = {name: (count - shard_of(name, count)) * 10**6 + n for n, name in enumerate(names)}
+
+    assert all(accepts(guard, name, tokens[name], read=False) for name in names)
+    assert not any(accepts(guard, name, tokens[name] - 1, read=False) for name in names)
+    after_recovery = max(tokens.values()) + 1
+    assert all(accepts(guard, name, after_recovery, read=False) for name in names)
