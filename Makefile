@@ -82,8 +82,8 @@ test-oldest: $(STAMP) ## Run all tests with the oldest libraries that pyproject.
 sim: $(STAMP) ## Run 200 seeds of the simulator
 	@$(BIN)/python -m raftlock.testing.sim --seeds 0-199 --jobs 2
 
-chaos: $(STAMP) ## Inject faults into a real cluster and check its history (SEED=… MINUTES=…)
-	@exec $(BIN)/python jepsen-style $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES))
+chaos: $(STAMP) ## Inject faults into a real cluster and check its history (SEED=… MINUTES=… SHARDS=…)
+	@exec $(BIN)/python jepsen-style $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SHARDS),--shards $(SHARDS))
 
 abuse: $(STAMP) ## Check that normal clients are served beside malformed input and floods
 	@exec $(BIN)/python jepsen-style abuse

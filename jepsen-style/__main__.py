@@ -37,6 +37,13 @@ def _arguments() -> argparse.ArgumentParser:
     parser.add_argument(
         "--nodes", type=int, default=3, choices=(3, 5), help="cluster size (default: 3)"
     )
+    parser.add_argument(
+        "--shards",
+        type=int,
+        default=1,
+        choices=(1, 2, 3),
+        help="run a set of this many clusters, each with --nodes nodes (default: 1)",
+    )
     parser.add_argument("--workers", type=int, default=2, help="client processes (default: 2)")
     parser.add_argument("--clients", type=int, default=5, help="clients per process (default: 5)")
     parser.add_argument(
@@ -77,6 +84,8 @@ def main() -> int:
         return MODES[sys.argv[1]](sys.argv[2:])
     parser = _arguments()
     options = parser.parse_args()
+    if options.large_table and options.shards > 1:
+        parser.error("--large-table checks one cluster's table, so it cannot be used with --shards")
     proxies = options.proxies
     if not proxies and (why := network.enter()):
         print(f"no network namespaces: {why}; using TCP proxies between the nodes instead")
@@ -93,6 +102,7 @@ def main() -> int:
                 seed=seed,
                 seconds=options.minutes * 60,
                 nodes=options.nodes,
+                shards=options.shards,
                 workers=options.workers,
                 clients=options.clients,
                 folder=folder.resolve(),

@@ -59,11 +59,14 @@ def all_checks(
     node_problems: list[str],
     afterwards: list[str],
     faults: int,
+    shards: int = 1,
 ) -> tuple[list[Check], list[Operation]]:
     """Check everything that a run left behind."""
     ops = operations(events)
-    report = check_history(ops, Limits())
-    records = Records(ops, merged(sorted(folder.glob("notes-*.jsonl"))), folder)
+    records = Records(ops, merged(sorted(folder.glob("notes-*.jsonl"))), folder, shards)
+    histories = [shard.ops for shard in records.by_shard()]
+    reports = [check_history(history, Limits()) for history in histories]
+    overlaps = [problem for history in histories for problem in no_two_believe(history)]
     found = {name: judge(records) for name, judge in WORKLOADS.items()}
     held = Tried("locks held", len(grants(ops)), ACQUIRES_MIN)
     entered = Tried("entered on an offer", sum(bool(op.told.get("offer")) for op in grants(ops)), 1)
@@ -72,11 +75,14 @@ def all_checks(
     checks = [
         Check(
             "linearizable",
-            f"{report.operations} operations on {report.resources} locks, "
-            f"{report.configurations} configurations searched",
-            report.problems,
+            "; ".join(
+                f"{report.operations} operations on {report.resources} locks, "
+                f"{report.configurations} configurations searched"
+                for report in reports
+            ),
+            [problem for report in reports for problem in report.problems],
         ),
-        Check("no two holders", f"{held}, {entered}", no_two_believe(ops)),
+        Check("no two holders", f"{held}, {entered}", overlaps),
         *(Check(name, ", ".join(map(str, one.tried)), one.problems) for name, one in found.items()),
         Check("nodes", "no crash, no traceback, no start on corrupted files", node_problems),
         Check("service afterwards", "every lock can be acquired after the faults end", afterwards),

@@ -6,15 +6,17 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from chaos import large_table
+from chaos import large_table, shards
 from chaos.checks import Check, all_checks
 from chaos.history import merged
 from chaos.nemesis import Nemesis, Strike, schedule
 from chaos.network import Network, die_with_parent
 from chaos.nodes import SNAPSHOT_LOG_SIZE, Nodes
+from chaos.observer import last_leader
 from chaos.proxies import ProxyNetwork
 from chaos.report import Fault, Run, write_report
 from chaos.wiring import Wiring
@@ -37,6 +39,8 @@ class Options:
     workers: int
     clients: int
     folder: Path
+    shards: int = 1
+    """Each has `nodes` nodes."""
     only: tuple[str, ...] = ()
     proxies: bool = False
     """TCP proxies on the loopback device, and no namespaces."""
@@ -52,7 +56,7 @@ class Conductor:
     def __init__(self, options: Options) -> None:
         self._options = options
         make = ProxyNetwork if options.proxies else Network
-        self._network: Wiring = make(range(1, options.nodes + 1))
+        self._network: Wiring = make(range(1, options.shards * options.nodes + 1))
         log_size = large_table.SNAPSHOT_LOG_SIZE if options.large_table else SNAPSHOT_LOG_SIZE
         self._nodes = Nodes(
             self._network,
@@ -60,12 +64,14 @@ class Conductor:
             planted=options.planted,
             snapshot_log_size=log_size,
             gateways=True,
+            shards=options.shards,
         )
-        self._nemesis = Nemesis(self._network, self._nodes, self._leader)
         self._processes: dict[subprocess.Popen[bytes], Path] = {}
         """Each with its log."""
         self._statuses = options.folder / "statuses.jsonl"
+        self._nemesis = Nemesis(self._network, self._nodes, partial(last_leader, self._statuses))
         self._faults: list[Fault] = []
+        self._outages: list[shards.Outage] = []
 
     def run(self) -> bool:
         """Do it. Return whether every check passed."""
@@ -81,9 +87,12 @@ class Conductor:
             strikes = schedule(options.seed, options.seconds, names)
             for name, why in sorted(self._nemesis.left_out.items()):
                 print(f"left out: {name}: {why}")
-            began = time.monotonic()
-            workers = self._start_workers(options.seconds + SETTLE_S)
-            self._strike_all(strikes, began)
+            failing = range(options.shards if options.shards > 1 else 0)
+            outages_s = len(failing) * (shards.OUTAGE_S + shards.RESTART_S)
+            workers = self._start_workers(outages_s + options.seconds + SETTLE_S)
+            for number in failing:
+                self._take_down(number)
+            self._strike_all(strikes, time.monotonic())
             lost = self._wait(workers)
             afterwards = asyncio.run(self._afterwards())
             more = self._check_large_table() if options.large_table else []
@@ -122,11 +131,11 @@ class Conductor:
         workers = [
             self._spawn(
                 *self._program, *common, "--seed", str(options.seed), "--name", f"w{number}",
-                "--clients", str(options.clients), "--raw", "3",
+                "--clients", str(options.clients), "--raw", "3", "--shards", str(options.shards),
             )
             for number in range(options.workers)
         ]  # fmt: skip
-        gateways = ",".join(self._network.addresses(n).etcd for n in self._nodes.ids)
+        gateways = ",".join(self._network.addresses(n).etcd for n in self._nodes.shards[0])
         etcd = ("--endpoints", gateways, "--seed", str(options.seed), *timed)
         workers.append(self._spawn("-m", "chaos.etcd.worker", *etcd))
         if options.large_table:
@@ -148,6 +157,12 @@ class Conductor:
 
     # faults
 
+    def _take_down(self, number: int) -> None:
+        outage = asyncio.run(shards.outage(self._nodes, number))
+        print(f"{'':8}  {outage.fault.name}: {outage.fault.words}", flush=True)
+        self._outages.append(outage)
+        self._faults.append(outage.fault)
+
     def _strike_all(self, strikes: list[Strike], began: float) -> None:
         position = 0
         while position < len(strikes):
@@ -168,14 +183,6 @@ class Conductor:
             time.sleep(min(left, 0.25))
             for node_id in self._nodes.ids:
                 self._nodes.is_up(node_id)
-
-    def _leader(self) -> int:
-        """Return who led when the observer looked last; the first node if nobody did."""
-        for look in reversed(self._looks()[-10:]):
-            leaders = [n for n in look["nodes"] if n and n["role"] == "leader" and n["healthy"]]
-            if leaders:
-                return int(max(leaders, key=lambda n: n["term"])["id"])
-        return self._nodes.ids[0]
 
     def _looks(self) -> list[Any]:
         try:
@@ -216,6 +223,7 @@ class Conductor:
         """Say what kind of run this was."""
         kind = "proxies on the loopback device" if self._options.proxies else "network namespaces"
         planted = self._options.planted
+        kind += f"; {self._options.shards} shards" if self._options.shards > 1 else ""
         return kind + (f"; planted: {planted}" if planted else "")
 
     def _judge(self, node_problems: list[str], afterwards: list[str], more: list[Check]) -> bool:
@@ -228,7 +236,10 @@ class Conductor:
             node_problems=node_problems,
             afterwards=afterwards,
             faults=len(self._faults),
+            shards=options.shards,
         )
+        if options.shards > 1:
+            checks += shards.checks(ops, self._outages, options.shards)
         checks += more
         run = Run(
             seed=options.seed,

@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from chaos import large_table
+from chaos import large_table, shards
 from chaos.beliefs import no_two_believe
 from chaos.checks import WORKLOADS
 from chaos.history import merged
@@ -25,7 +25,7 @@ from chaos.register import lost_updates
 from chaos.wiring import free_ports
 from raftlock.testing.linearizability import operations
 
-PROVES = ("linearizable", "no two holders", *WORKLOADS, large_table.NAME)
+PROVES = ("linearizable", "no two holders", *WORKLOADS, large_table.NAME, shards.FOREIGN)
 """The checks whose failure says that a bug was found. A node that stops itself is no finding about its answers."""
 PYSYNCOBJ = "pysyncobj"
 TRIES = 3
@@ -56,6 +56,7 @@ KNOWN = (
     Known("the smallest limit forgotten", ("links reset",)),
     Known("a false deadlock", ("links reset",)),
     Known("a change lost when a watch resumes", ("links reset",)),
+    Known("a shard grants foreign names", ("links reset",), ("--shards", "2")),
 )
 
 

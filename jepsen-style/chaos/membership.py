@@ -34,7 +34,7 @@ class Membership:
         if rng.random() < 0.5:
             self._nodes.kill(node_id)
         try:
-            self._members("remove", str(node_id), "--timeout", "5s")
+            self._members(node_id, "remove", str(node_id), "--timeout", "5s")
         except ToolFailed as failed:
             return f"node {node_id} may not be removed now: {failed}"
         self._nodes.empty(node_id)
@@ -56,17 +56,17 @@ class Membership:
         peer = self._nodes.network.addresses(node_id).peer
         back = ("add", peer, "--promote", "--wait", f"{BACK_S:.0f}s", "--timeout", "60s")
         try:
-            self._members(*back)
+            self._members(node_id, *back)
         except ToolFailed as failed:
             # Its removal had no answer, and took effect: the directory that it has is out for good.
             if "empty its data directory" not in str(failed):
                 raise
             self._nodes.empty(node_id)
-            self._members(*back)
+            self._members(node_id, *back)
 
-    def _members(self, *arguments: str) -> None:
-        endpoints = ",".join(self._nodes.endpoints)
+    def _members(self, node_id: int, *arguments: str) -> None:
+        endpoints = ",".join(self._nodes.endpoints_of(self._nodes.shard_of(node_id)))
         run(
-            sys.executable, "-m", "raftlock.cli.main", "members", *arguments,
+            sys.executable, "-m", "raftlock.cli.main", "members", *arguments, *self._nodes.shard_flags(node_id),
             "--reason", "chaos", "--endpoints", endpoints, limit_s=TOOL_S,
         )  # fmt: skip

@@ -6,7 +6,7 @@ gives the same schedule. Which node leads at that moment is the cluster's own do
 
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -25,8 +25,8 @@ COMBINED = 0.25
 class Leader(Protocol):
     """Who leads, as the observer saw it last."""
 
-    def __call__(self) -> int:
-        """Return a node's id."""
+    def __call__(self, among: Sequence[int], /) -> int:
+        """Return the ID of one of these nodes, which are one cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,9 @@ class Nemesis:
     """Carries faults out and takes them back."""
 
     def __init__(self, network: Wiring, nodes: Nodes, leader: Leader) -> None:
-        self._network, self._nodes, self._leader = network, nodes, leader
+        self._network, self._nodes, self._leader_of = network, nodes, leader
+        self._shard = nodes.shards[0]
+        """The nodes of the shard that the present fault is drawn for."""
         self._members = Membership(nodes)
         self.findings = self._members.findings
         """What a fault itself saw that must not be."""
@@ -90,6 +92,12 @@ class Nemesis:
             "cut file": self._cut_file,
             "replaced node": self._replace,
         }
+        if len(nodes.shards) > 1:
+            self._begin |= {
+                "cut between shards": self._cut_between_shards,
+                "cut off a shard": self._cut_shard,
+                "kill -9 a shard": self._kill_shard,
+            }
         self._until_end: list[Callable[[], None]] = []
 
     @property
@@ -100,7 +108,7 @@ class Nemesis:
     @property
     def left_out(self) -> dict[str, str]:
         """Return the faults that this machine cannot do, each with the reason."""
-        reasons = dict(self._network.left_out)
+        reasons = {name: why for name, why in self._network.left_out.items() if name in self._begin}
         if not self._nodes.has_faults:
             reasons |= dict.fromkeys(("clock jumps", "slow disk"), "needs a C compiler")
         if not self._nodes.has_disks:
@@ -116,6 +124,7 @@ class Nemesis:
 
     def begin(self, strike: Strike) -> str:
         """Begin a fault. Return what it did, in words."""
+        self._shard = self._nodes.shards[strike.seed % len(self._nodes.shards)]
         return self._begin[strike.name](random.Random(strike.seed), strike.lasts_s)
 
     def end(self) -> None:
@@ -135,7 +144,10 @@ class Nemesis:
         return [other for other in self._nodes.ids if other != node_id]
 
     def _any(self, rng: random.Random) -> int:
-        return rng.choice(self._nodes.ids)
+        return rng.choice(self._shard)
+
+    def _leader(self) -> int:
+        return self._leader_of(self._shard)
 
     # partitions
 
@@ -162,7 +174,7 @@ class Nemesis:
         return f"node {node_id} is reachable by clients but not by its peers"
 
     def _bridge(self, rng: random.Random, _: float) -> str:
-        a, b, *_rest = rng.sample(self._nodes.ids, len(self._nodes.ids))
+        a, b, *_rest = rng.sample(self._shard, len(self._shard))
         self._network.drop([(a, b), (b, a)])
         return f"nodes {a} and {b} are partitioned from each other only"
 
@@ -192,17 +204,17 @@ class Nemesis:
     def _latency(self, rng: random.Random, _: float) -> str:
         low_ms = rng.choice([50, 100, 150])
         high_ms = rng.choice([2, 3]) * low_ms if low_ms < 150 else 300
-        a, b, *rest = rng.sample(self._nodes.ids, len(self._nodes.ids))
+        a, b, *_rest = rng.sample(self._shard, len(self._shard))
         if rng.random() < 0.5:
             self._network.delay([(a, b), (b, a)], low_ms, high_ms)
             return f"{low_ms} to {high_ms} ms each way between nodes {a} and {b}"
-        others = [CLIENTS, b, *rest]
+        others = [CLIENTS, *self._others(a)]
         pairs = [(a, other) for other in others] + [(other, a) for other in others]
         self._network.delay(pairs, low_ms, high_ms)
         return f"{low_ms} to {high_ms} ms each way between node {a} and all others"
 
     def _reset_links(self, rng: random.Random, _: float) -> str:
-        a, b, *_rest = rng.sample(self._nodes.ids, len(self._nodes.ids))
+        a, b, *_rest = rng.sample(self._shard, len(self._shard))
         self._network.reset([(a, b), (b, a)])
         return f"connections between nodes {a} and {b} are reset repeatedly"
 
@@ -210,6 +222,28 @@ class Nemesis:
         nodes = rng.sample(self._nodes.ids, rng.randint(1, len(self._nodes.ids)))
         self._network.lose_tails(nodes)
         return f"all connections of nodes {sorted(nodes)} are closed, and data in flight is lost"
+
+    # shards
+
+    def _links_out(self) -> list[tuple[int, int]]:
+        return [(a, b) for a in self._shard for b in self._nodes.ids if b not in self._shard]
+
+    def _cut_between_shards(self, rng: random.Random, _: float) -> str:
+        pairs, one_way = self._links_out(), rng.random() < 0.3
+        self._network.drop(pairs if one_way else [*pairs, *((b, a) for a, b in pairs)])
+        return f"{'from' if one_way else 'to and from'} nodes {self._shard}"
+
+    def _cut_shard(self, rng: random.Random, _: float) -> str:
+        del rng
+        pairs = self._links_out()
+        self._network.drop([*pairs, *((b, a) for a, b in pairs)], also_clients=self._shard)
+        return f"nodes {self._shard} reach only each other"
+
+    def _kill_shard(self, rng: random.Random, _: float) -> str:
+        del rng
+        for node_id in self._shard:
+            self._nodes.kill(node_id)
+        return f"nodes {self._shard}"
 
     # processes
 
@@ -233,7 +267,8 @@ class Nemesis:
         return "all nodes, restarted after half a second"
 
     def _kill_gateways(self, rng: random.Random, _: float) -> str:
-        chosen = rng.sample(self._nodes.ids, rng.randint(1, len(self._nodes.ids)))
+        ids = self._nodes.shards[0]
+        chosen = rng.sample(ids, rng.randint(1, len(ids)))
         killed = sorted(filter(self._nodes.kill_gateway, chosen))
         return f"the etcd gateways of nodes {killed}" if killed else "none of them was running"
 
@@ -249,7 +284,7 @@ class Nemesis:
         return f"node {node_id}"
 
     def _rolling(self, rng: random.Random, lasts_s: float) -> str:
-        order = rng.sample(self._nodes.ids, len(self._nodes.ids))
+        order = rng.sample(self._shard, len(self._shard))
         for node_id in order:
             if not self._nodes.is_damaged(node_id):
                 self._nodes.terminate(node_id)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from chaos.network import die_with_parent
 from chaos.shell import ToolFailed, run
-from chaos.wiring import Places
+from chaos.wiring import Places, in_shards
 
 DISK_MIB = 192
 """Each node's data lies on a file system of its own, so that it can be full."""
@@ -40,6 +40,7 @@ class Nodes:
         settings: Mapping[str, str] | None = None,
         snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
         gateways: bool = False,
+        shards: int = 1,
     ) -> None:
         """`program` runs a node unless a bug is `planted`; `settings` are RAFTLOCK_… and other variables for all."""
         self.network = network
@@ -48,8 +49,10 @@ class Nodes:
         self._settings = dict(settings or {})
         self._snapshot_log_size = snapshot_log_size
         self.has_gateways = gateways
-        """Whether the nodes serve etcd's API."""
+        """Whether the nodes of shard 0 serve etcd's API."""
         self.ids = network.node_ids
+        self.shards = in_shards(self.ids, shards)
+        """The nodes of each shard. Their IDs differ across shards, so that one number names a machine."""
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self.paused: set[int] = set()
         self._damaged: dict[int, list[tuple[Path, bytes]]] = {}
@@ -67,6 +70,18 @@ class Nodes:
     def endpoint(self, node_id: int) -> str:
         """Return a node's client address."""
         return self.network.addresses(node_id).client
+
+    def endpoints_of(self, shard: int) -> list[str]:
+        """Return one shard's client addresses."""
+        return [self.endpoint(node_id) for node_id in self.shards[shard]]
+
+    def shard_of(self, node_id: int) -> int:
+        """Return the number of a node's shard."""
+        return next(number for number, ids in enumerate(self.shards) if node_id in ids)
+
+    def shard_flags(self, node_id: int) -> list[str]:
+        """Return what tells a command the shard of this node."""
+        return ["--shard", str(self.shard_of(node_id))] if len(self.shards) > 1 else []
 
     def _build_faults(self) -> Path | None:
         """Build what lets a node's wall clock and disk go wrong; None without a C compiler."""
@@ -110,16 +125,17 @@ class Nodes:
                 self.has_disks = False
 
     def bootstrap(self, *flags: str) -> None:
-        """Start all nodes and make them a cluster. `flags` go to the command that does it."""
+        """Start all nodes and make each shard a cluster. `flags` go to the command that does it."""
         for node_id in self.ids:
             self.set_clock(node_id, 0)
             self.slow_disk(node_id, 0)
             self.start(node_id)
-        listed = ",".join(f"{n}={self.network.addresses(n).peer}" for n in self.ids)
-        run(
-            sys.executable, "-m", "raftlock.cli.main", "bootstrap",
-            "--nodes", listed, "--wait", "20", *flags,
-        )  # fmt: skip
+        for ids in self.shards:
+            listed = ",".join(f"{n}={self.network.addresses(n).peer}" for n in ids)
+            run(
+                sys.executable, "-m", "raftlock.cli.main", "bootstrap",
+                "--nodes", listed, "--wait", "20", *flags,
+            )  # fmt: skip
 
     def start(self, node_id: int) -> None:
         """Start a node."""
@@ -133,14 +149,17 @@ class Nodes:
             }
         where = self.network.addresses(node_id)
         listen = ["--listen-host", where.listen_host] if where.listen_host else []
-        listen += ["--etcd", where.etcd] if self.has_gateways else []
+        listen += ["--etcd", where.etcd] if self.has_gateways and node_id in self.shards[0] else []
+        if in_set := self.shard_flags(node_id):
+            peers = (",".join(self.network.addresses(n).peer for n in ids) for ids in self.shards)
+            in_set += ["--shard-peers", ";".join(peers)]
         with self.log(node_id).open("ab") as log:
             self._processes[node_id] = subprocess.Popen(
                 [
                     *self.network.prefix(node_id),
                     sys.executable, *self._program, "server",
                     "--node-id", str(node_id), "--data-dir", str(self.data(node_id)),
-                    "--client", where.client, "--peer", where.peer, "--http", where.http, *listen,
+                    "--client", where.client, "--peer", where.peer, "--http", where.http, *listen, *in_set,
                     "--segment-size", str(4 << 20), "--snapshot-log-size", str(self._snapshot_log_size),
                 ],
                 stdout=log, stderr=log, env=environment, cwd=RIG, preexec_fn=die_with_parent,

@@ -7,6 +7,7 @@ import argparse
 import asyncio
 import json
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 from raftlock.client import Unavailable
@@ -35,6 +36,16 @@ async def watch(endpoints: list[str], file: Path) -> None:
             answers = await asyncio.gather(*map(look, endpoints))
             out.write(json.dumps({"time_ns": time.monotonic_ns(), "nodes": answers}) + "\n")
             await asyncio.sleep(LOOK_EVERY_S)
+
+
+def last_leader(file: Path, among: Sequence[int]) -> int:
+    """Return which of one cluster's nodes led when the observer last looked; the first if none did."""
+    lines = file.read_text().split("\n")[-11:-1] if file.exists() else []
+    for line in reversed(lines):
+        nodes = [n for n in json.loads(line)["nodes"] if n and n["id"] in among]
+        if leaders := [n for n in nodes if n["role"] == "leader" and n["healthy"]]:
+            return int(max(leaders, key=lambda n: n["term"])["id"])
+    return among[0]
 
 
 def main() -> None:

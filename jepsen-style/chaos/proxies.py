@@ -35,6 +35,7 @@ HELLO_SIZE_MAX = 1 << 16
 LAST_BYTE = 10
 ROOTLESS = "proxies cannot drop packets, because they work above TCP"
 NEEDS_ROOT = "needs a file system of its own, which needs root"
+NO_CALLER = "proxies cannot tell another shard's connection from a client's"
 
 type Pair = tuple[int, int]
 
@@ -76,7 +77,7 @@ class ProxyNetwork:
     @property
     def left_out(self) -> dict[str, str]:
         """See Wiring."""
-        return {"lose packets": ROOTLESS, "disk full": NEEDS_ROOT}
+        return {"lose packets": ROOTLESS, "disk full": NEEDS_ROOT, "cut between shards": NO_CALLER}
 
     def up(self) -> None:
         """See Wiring."""

@@ -17,7 +17,7 @@ import msgpack
 from chaos.history import Recorder
 
 HELLO, OPEN_SESSION, KEEP_ALIVE, ACQUIRE, RENEW, RELEASE, ACQUIRE_CLAIMS = 1, 2, 4, 6, 8, 10, 24
-OK, OFFERED, QUEUED, HELD, NOT_HELD = 0, 1, 2, 3, 4
+OK, OFFERED, QUEUED, HELD, NOT_HELD, BAD_REQUEST = 0, 1, 2, 3, 4, 15
 NAMES = {
     3: "HELD", 4: "NOT_HELD", 5: "ENDING", 6: "SESSION_EXPIRED", 7: "TIMEOUT", 8: "CANCELLED",
     9: "NO_QUORUM", 10: "UNKNOWN", 11: "OVERLOADED",
@@ -25,6 +25,8 @@ NAMES = {
 EVENT_OFFERED, EVENT_TIMEOUT, EVENT_ROUTES_LOST = 1, 2, 5
 SESSION_TTL_MS, TTL_MS, WAIT_MS = 60_000, 2_000, 4_000
 ANSWER_TIMEOUT_S = 6.0
+STRAY = "stray"
+"""In the name of a waiter that is given only the endpoints of other shards than its name's."""
 
 
 class Gone(Exception):
@@ -108,7 +110,7 @@ class Line:
         self._n += 1
         asked: dict[str, Any] = {
             "resource": self._resource, "session": self._session, "slot": 0, "n": self._n,
-            "ttl_ms": TTL_MS, "wait_ms": WAIT_MS,
+            "owner": "raw", "ttl_ms": TTL_MS, "wait_ms": WAIT_MS,
         }  # fmt: skip
         if rng.random() < 0.5:
             asked["claims"] = [[self._resource, 1, 0]]
@@ -121,6 +123,11 @@ class Line:
             await self._release(told["token"], told["deadline_ns"])
         elif told["status"] == "SESSION_EXPIRED":
             raise Gone
+        elif told["status"] == "BAD_REQUEST":
+            await asyncio.sleep(rng.random() * 0.3)
+            # On to another node, so that leaders and followers are both asked.
+            if rng.random() < 0.1:
+                raise Gone
 
     async def _acquire(self, sent_ns: int, claims: list[Any] | None) -> dict[str, Any]:
         key, terms = (self._session, 0, self._n), ("raw", TTL_MS, WAIT_MS, None)
@@ -144,6 +151,8 @@ class Line:
                 if event[1] == EVENT_OFFERED:
                     return await self._take_up(event[7], queued_ns)
                 return {"status": "TIMEOUT"}
+            if status == BAD_REQUEST and answer[3] == "resource":
+                return {"status": "BAD_REQUEST"}
             if answer[2]:
                 return {
                     "status": NAMES.get(status, str(status)),

@@ -6,8 +6,9 @@ their names, but for those that a wiring cannot do.
 
 import contextlib
 import socket
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import batched
 from typing import Protocol
 
 
@@ -67,6 +68,11 @@ class Wiring(Places, Protocol):
 
     def lose_tails(self, node_ids: Iterable[int]) -> None:
         """End all connections of these nodes without what was under way on them."""
+
+
+def in_shards[T](of_nodes: Sequence[T], count: int) -> list[list[T]]:
+    """Split what there is one of for each node, in the order of their IDs, by shard."""
+    return [list(one) for one in batched(of_nodes, len(of_nodes) // count, strict=True)]
 
 
 def free_ports(count: int, hosts: Iterable[str] = ("127.0.0.1",)) -> list[int]:

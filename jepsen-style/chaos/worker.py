@@ -1,18 +1,21 @@
 """One worker process: clients of every workload, which record what they were told.
 
-`python -m chaos.worker --clients N --raw N --endpoints A,B,C --folder DIR --seed S --seconds T --name W`
+`python -m chaos.worker --clients N --raw N --endpoints A,B,C --folder DIR --seed S --seconds T --name W [--shards N]`
 """
 
 import argparse
 import asyncio
 import contextlib
 import random
+from collections.abc import Iterator
 from pathlib import Path
 
 from chaos.history import Recorder
-from chaos.raw import RawWaiter
+from chaos.raw import STRAY, RawWaiter
+from chaos.wiring import in_shards
 from chaos.workloads import election, exclusive, nested, readers, semaphore, transfers, watchers
 from chaos.workloads.base import Setting, Workload
+from raftlock_wire.shards import shard_of
 
 FAIR_RESOURCE = "queue:0"
 RESOURCES = (
@@ -36,6 +39,18 @@ CLIENTS: dict[type[Workload], int] = {
 """How many of each a worker runs, beside those of `--clients` and a watcher for each scope."""
 
 
+def _raw_waiters(
+    name: str, fair: int, endpoints: list[str], count: int
+) -> Iterator[tuple[str, list[str], str]]:
+    """Yield the process, endpoints and resource of each. In a set, a stray asks for a busy name of each shard elsewhere."""
+    shards = in_shards(endpoints, count)
+    for number in range(fair):
+        yield f"{name}.raw{number}", shards[shard_of(FAIR_RESOURCE, count)], FAIR_RESOURCE
+    for number, own in enumerate(shards):
+        if others := [endpoint for endpoint in endpoints if endpoint not in own]:
+            yield f"{name}.{STRAY}{number}", others, exclusive.name_on(number, count)
+
+
 async def work(options: argparse.Namespace) -> None:
     """Run this process's clients until their time is up."""
     folder, name, endpoints = Path(options.folder), options.name, options.endpoints.split(",")
@@ -43,7 +58,7 @@ async def work(options: argparse.Namespace) -> None:
         contextlib.closing(Recorder(folder / f"history-{name}.jsonl")) as history,
         contextlib.closing(Recorder(folder / f"notes-{name}.jsonl")) as notes,
     ):
-        setting = Setting(endpoints, folder, options.seed, history, notes)
+        setting = Setting(endpoints, folder, options.seed, history, notes, options.shards)
         counts: list[tuple[type[Workload], int]] = [(exclusive.Exclusive, options.clients)]
         clients = [
             kind(f"{name}.{kind.__name__.lower()}{number}", setting)
@@ -55,14 +70,8 @@ async def work(options: argparse.Namespace) -> None:
             for number, scope in enumerate(watchers.SCOPES)
         ]
         waiters = [
-            RawWaiter(
-                f"{name}.raw{number}",
-                endpoints,
-                FAIR_RESOURCE,
-                history,
-                random.Random(f"{options.seed}:{name}:{number}"),
-            )
-            for number in range(options.raw)
+            RawWaiter(process, at, resource, history, random.Random(f"{options.seed}:{process}"))
+            for process, at, resource in _raw_waiters(name, options.raw, endpoints, options.shards)
         ]
         everyone: list[Workload | RawWaiter] = [*clients, *waiters]
         async with asyncio.TaskGroup() as group:
@@ -77,6 +86,7 @@ def main() -> None:
         parser.add_argument(f"--{name}", required=True)
     parser.add_argument("--clients", type=int, default=4)
     parser.add_argument("--raw", type=int, default=0)
+    parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--seconds", type=float, required=True)
     asyncio.run(work(parser.parse_args()))
 

@@ -1,12 +1,11 @@
 """One run: nodes that ship their audit, clients that keep a ledger, faults, and at the end the two compared."""
 
-import json
 import os
 import random
 import subprocess
 import sys
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from chaos.checks import Check
 from chaos.nemesis import Nemesis, Strike
 from chaos.network import die_with_parent
 from chaos.nodes import RIG, Nodes
+from chaos.observer import last_leader
 from chaos.wiring import Wiring
 
 NODES = 3
@@ -254,15 +254,8 @@ class AuditRun:
         self.struck.lines.append(words)
         print(f"          {words}", flush=True)
 
-    def _leader(self) -> int:
-        """Return who led when the observer looked last; the first node if nobody did."""
-        lines = self._statuses.read_text().split("\n")[-11:-1] if self._statuses.exists() else []
-        for line in reversed(lines):
-            nodes = json.loads(line)["nodes"]
-            leaders = [n for n in nodes if n and n["role"] == "leader" and n["healthy"]]
-            if leaders:
-                return int(max(leaders, key=lambda n: n["term"])["id"])
-        return self._nodes.ids[0]
+    def _leader(self, among: Sequence[int] = ()) -> int:
+        return last_leader(self._statuses, among or self._nodes.ids)
 
 
 def too_little(struck: Struck) -> list[str]:

@@ -6,7 +6,7 @@ import contextlib
 import random
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,8 +14,10 @@ from chaos.beliefs import forced_tokens
 from chaos.calls import Calls, CountingClient, Held, believed_ns
 from chaos.history import Recorder
 from chaos.register import Register, StaleToken, lost_updates, refused_holders, register_path
+from chaos.wiring import in_shards
 from raftlock.client import Claim, Lock, LockLost
 from raftlock.testing.linearizability import Operation
+from raftlock_wire.shards import shard_of
 
 MIXED = "mixed/"
 """The prefix of the names with several kinds of holder, so that one watch sees them all."""
@@ -30,6 +32,7 @@ class Setting(NamedTuple):
     history: Recorder
     notes: Recorder
     """For what is not an operation on a lock."""
+    shards: int = 1
 
 
 class Actor(abc.ABC):
@@ -114,6 +117,7 @@ class Workload(Actor):
     def __init__(self, process: str, setting: Setting) -> None:
         super().__init__(process, setting)
         self.calls = Calls(process, setting.history)
+        self.shards = setting.shards
 
     @abc.abstractmethod
     async def once(self, client: CountingClient) -> None:
@@ -123,8 +127,10 @@ class Workload(Actor):
         """Work until the time is up. Now and then the client is dropped, as if it had crashed, and a new one made."""
         self.stop_after(seconds)
         while self.left_s:
+            # Given one shard's endpoints, it must find the others by itself.
+            endpoints = self.rng.choice([self.endpoints, *in_shards(self.endpoints, self.shards)])
             client = CountingClient(
-                self.endpoints, session_ttl=self.rng.choice([2, 4]), owner=self.process
+                endpoints, session_ttl=self.rng.choice([2, 4]), owner=self.process
             )
             client.enters = self.rng.random() < 0.7
             client.start()
@@ -190,6 +196,21 @@ class Records:
     ops: Sequence[Operation]
     notes: Sequence[dict[str, Any]]
     folder: Path
+    shards: int = 1
+
+    def by_shard(self) -> list[Records]:
+        """Return each shard's records. Only within one are tokens and sessions unique and ordered."""
+        return [
+            replace(
+                self,
+                ops=[op for op in self.ops if self._is_on(op.resource, number)],
+                notes=[n for n in self.notes if self._is_on(n["value"].get("resource"), number)],
+            )
+            for number in range(self.shards)
+        ]
+
+    def _is_on(self, name: str | None, shard: int) -> bool:
+        return name is None or shard_of(name, self.shards) == shard
 
     def on(self, names: Iterable[str]) -> list[Operation]:
         """Return the operations on a workload's names."""
@@ -219,6 +240,11 @@ class Records:
 
     def refused_holders(self, names: Iterable[str]) -> list[str]:
         """Return each holder of these names that met a later one at a register."""
-        forced = forced_tokens(self.ops)
-        paths = [register_path(self.folder, name) for name in names]
-        return [found for path in paths for found in refused_holders(path, forced)]
+        forced = [forced_tokens(shard.ops) for shard in self.by_shard()]
+        return [
+            found
+            for name in names
+            for found in refused_holders(
+                register_path(self.folder, name), forced[shard_of(name, self.shards)]
+            )
+        ]

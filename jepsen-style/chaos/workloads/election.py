@@ -44,7 +44,9 @@ class Candidate(Workload):
                     await self.work()
                     self.note("proclaiming", value=f"{owner}/{serial}")
                     await term.proclaim(f"{owner}/{serial}")
-                    self.note("proclaimed", token=term.token, value=f"{owner}/{serial}")
+                    self.note(
+                        "proclaimed", resource=NAME, token=term.token, value=f"{owner}/{serial}"
+                    )
                 await self.work()
 
 
@@ -85,7 +87,8 @@ def _invented(records: Records, sightings: list[dict[str, Any]]) -> Iterator[str
     sent_ns = {note["value"]: note["time_ns"] for note in records.noted("proclaiming")}
     owners = {op.token: op.asked["owner"] for op in grants(records.on([NAME]))}
     streams = read_streams(records.folder)
-    offers = {s.token for stream in streams for s in stream.seen if s.kind == "ended" and s.offer}
+    ends = (s for stream in streams for s in stream.seen if s.kind == "ended")
+    offers = {s.token for s in ends if s.offer and s.resource == NAME}
     for note in sightings:
         owner = owners.get(note["token"], note["owner"])
         if sent_ns.get(note["value"], note["time_ns"]) >= note["time_ns"]:

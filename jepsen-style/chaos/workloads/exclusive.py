@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import sys
 import time
 
@@ -9,10 +10,17 @@ from chaos.calls import CountingClient, believed_ns
 from chaos.workloads.base import Findings, Records, Tried, Workload
 from raftlock.client import Claim, LockLost
 from raftlock_wire.limits import OFFER_MS_MAX
+from raftlock_wire.shards import shard_of
 
 PREFIX = "account:"
 NAMES = tuple(f"{PREFIX}{number}" for number in range(6))
 WRITES_MIN = 25
+
+
+def name_on(shard: int, count: int, prefix: str = PREFIX) -> str:
+    """Return the first numbered name that belongs to a shard."""
+    names = (f"{prefix}{number}" for number in itertools.count())
+    return next(name for name in names if shard_of(name, count) == shard)
 
 
 class Exclusive(Workload):

@@ -17,6 +17,7 @@ from raftlock.testing.linearizability.lock_model import fit_together
 from raftlock_wire.cycles import Wait
 
 NAMES = tuple(f"{MIXED}nested:{number}" for number in range(3))
+"""In a set, two of them share a shard. A cycle through the third ends by timeout."""
 WAIT_S = 2.0
 DEADLOCKS_MIN = 1
 
@@ -90,9 +91,11 @@ def _is_ahead(first: Operation, second: Operation) -> bool:
 
 def judge(records: Records) -> Findings:
     """Check that every reported deadlock was real."""
-    cycles = Cycles(records.on(NAMES))
-    victims = [op for op in records.ops if op.status == "DEADLOCK"]
-    return Findings(
-        [f"false deadlock: {flaw}: {op}" for op in victims for flaw in cycles.flaws(op)],
-        [Tried("deadlocks reported", len(victims), DEADLOCKS_MIN)],
-    )
+    victims, problems = 0, []
+    for shard in records.by_shard():
+        cycles = Cycles(shard.on(NAMES))
+        for op in shard.ops:
+            if op.status == "DEADLOCK":
+                victims += 1
+                problems += [f"false deadlock: {flaw}: {op}" for flaw in cycles.flaws(op)]
+    return Findings(problems, [Tried("deadlocks reported", victims, DEADLOCKS_MIN)])

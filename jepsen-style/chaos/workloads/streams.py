@@ -2,6 +2,7 @@
 
 A stream is split at each reset into stretches, each of which claims to be complete from its holders on.
 A stretch must make sense alone, agree with all other stretches, and agree with the clients' history.
+A watch of a set is recorded as one stream for each shard, since only each shard's changes have an order.
 """
 
 import bisect
@@ -17,6 +18,7 @@ from chaos.workloads.base import Findings, Records, Tried
 from raftlock.testing.linearizability import Claim, Outcome
 from raftlock.testing.linearizability.history import NO_LIMIT
 from raftlock.testing.linearizability.lock_model import fit_together
+from raftlock_wire.shards import shard_of
 
 RESUMED = "resumed"
 """The kind of the line with which a watcher records that it opens a watch from its cursor."""
@@ -31,13 +33,17 @@ type Key = tuple[str, int]
 
 
 class Scope(NamedTuple):
-    """What a watch is on: a name or a prefix."""
+    """What a watch is on: a name or a prefix, within one shard."""
 
     name: str | None = None
     prefix: str | None = None
+    shard: int = 0
+    shards: int = 1
 
     def covers(self, name: str) -> bool:
         """Return whether the watch reports a name."""
+        if shard_of(name, self.shards) != self.shard:
+            return False
         return name == self.name if self.prefix is None else name.startswith(self.prefix)
 
 
@@ -234,20 +240,24 @@ class Told:
 def judge(records: Records) -> Findings:
     """Check every stretch alone, against the others, and against the history."""
     streams, problems = read_streams(records.folder), list[str]()
-    stretches = [stretch for stream in streams for stretch in _split(stream, problems)]
-    others, told = Others(stretches), Told(records)
-    for one in stretches:
-        found = itertools.chain(_nonsense(one), others.differences(one), told.differences(one))
-        problems += [f"{one.stream.watcher}: {problem}" for problem in found]
+    for number, shard in enumerate(records.by_shard()):
+        own = [stream for stream in streams if stream.scope.shard == number]
+        stretches = [stretch for stream in own for stretch in _split(stream, problems)]
+        others, told = Others(stretches), Told(shard)
+        for one in stretches:
+            found = itertools.chain(_nonsense(one), others.differences(one), told.differences(one))
+            problems += [f"{one.stream.watcher}: {problem}" for problem in found]
     watchers = Counter(
-        place for stream in streams for place in {s.place for s in stream.seen if s.token}
+        (stream.scope.shard, place)
+        for stream in streams
+        for place in {s.place for s in stream.seen if s.token}
     )
     resumes = sum(
         before.kind == RESUMED and seen.kind not in (RESUMED, "reset")
         for stream in streams
         for before, seen in itertools.pairwise(stream.seen)
     )
-    compared = sum(count > 1 for place, count in watchers.items() if place != (0, 0))
+    compared = sum(count > 1 for (_, place), count in watchers.items() if place != (0, 0))
     return Findings(
         problems,
         [

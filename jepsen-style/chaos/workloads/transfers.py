@@ -11,7 +11,8 @@ from chaos.register import StaleToken
 from chaos.workloads.base import MIXED, Findings, Records, Tried, Workload
 from raftlock.client import Claim, Lock
 
-NAMES = tuple(f"{MIXED}bank:{number}" for number in range(4))
+NAMES = tuple(f"{MIXED}{{bank}}:{number}" for number in range(4))
+"""They share a placement key, since they are acquired together."""
 TRANSFERS_MIN = 5
 TOTALS_MIN = 2
 

@@ -7,12 +7,14 @@ opens the next from its cursor, on a node chosen at random.
 import asyncio
 import contextlib
 import json
+from collections.abc import Iterator
 
 from chaos.calls import CountingClient
 from chaos.workloads import election, exclusive
 from chaos.workloads.base import MIXED, Setting, Workload
 from chaos.workloads.streams import RESUMED, Scope, Seen
 from raftlock.client import Change, RaftlockError
+from raftlock_wire.shards import shard_of
 from raftlock_wire.watching import Cursor
 
 SCOPES = (Scope(prefix=MIXED), Scope(prefix=exclusive.PREFIX), Scope(name=election.NAME))
@@ -22,37 +24,50 @@ CHANGES_MAX = (1, 20, 1_000_000)
 
 
 class Watcher(Workload):
-    """Watches one scope. Its file has the scope, and then a line for each change."""
+    """Watches one scope. Its file for each shard has the scope, and then a line for each change."""
 
     def __init__(self, process: str, setting: Setting, scope: Scope) -> None:
         super().__init__(process, setting)
         self._scope = scope
         self._cursor: str | None = None
-        self._path = self.folder / f"watch-{process}.jsonl"
-        self._path.write_text(json.dumps(scope) + "\n")
+        numbers = range(self.shards) if scope.name is None else [shard_of(scope.name, self.shards)]
+        self._paths = {n: self.folder / f"watch-{process}-{n}.jsonl" for n in numbers}
+        for number, path in self._paths.items():
+            path.write_text(json.dumps(scope._replace(shard=number, shards=self.shards)) + "\n")
 
     async def once(self, client: CountingClient) -> None:
         """See Workload."""
         cursor = None if self.rng.random() < 0.1 else self._cursor
         seconds, left = min(self.left_s, self.rng.choice(WATCH_S)), self.rng.choice(CHANGES_MAX)
         with (
-            self._path.open("a", buffering=1) as file,
+            contextlib.ExitStack() as stack,
             client.watch(self._scope.name, prefix=self._scope.prefix, cursor=cursor) as watch,
         ):
-            if cursor is not None:
+            files = {
+                n: stack.enter_context(p.open("a", buffering=1)) for n, p in self._paths.items()
+            }
+            for file in files.values() if cursor is not None else ():
                 file.write(json.dumps(Seen(RESUMED)) + "\n")
             with contextlib.suppress(RaftlockError, TimeoutError):
                 async with asyncio.timeout(seconds):
                     async for change in watch:
-                        file.write(json.dumps(_seen(change)) + "\n")
+                        for number, seen in self._by_shard(change):
+                            files[number].write(json.dumps(seen) + "\n")
                         left -= 1
                         if left <= 0 and change.cursor is not None:
                             break
             self._cursor = watch.cursor
 
+    def _by_shard(self, change: Change) -> Iterator[tuple[int, Seen]]:
+        """Yield a change with its place in its own shard's log. `reset` and `synced` concern every shard."""
+        places = change.cursor.split(",") if change.cursor else [""] * len(self._paths)
+        for number, place in zip(self._paths, places, strict=True):
+            if not change.resource or shard_of(change.resource, self.shards) == number:
+                yield number, _seen(change, place)
 
-def _seen(change: Change) -> Seen:
-    cursor = Cursor.parse(change.cursor) if change.cursor else Cursor("", 0, 0)
+
+def _seen(change: Change, place: str) -> Seen:
+    cursor = Cursor.parse(place) if place else Cursor("", 0, 0)
     return Seen(
         kind=change.kind,
         log_index=cursor.log_index,
