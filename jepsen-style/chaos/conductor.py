@@ -235,7 +235,7 @@ class Conductor:
             options.folder,
             node_problems=node_problems,
             afterwards=afterwards,
-            faults=len(self._faults),
+            faults=len(self._faults) - len(self._outages),
             shards=options.shards,
         )
         if options.shards > 1:

@@ -52,7 +52,8 @@ async def outage(nodes: Nodes, down: int) -> Outage:
         AsyncClient(nodes.endpoints, timeout=SERVES_S) as new,
         AsyncClient(endpoints, timeout=GIVES_UP_S) as hasty,
     ):
-        problems = [await grants_a_name(one, down, count) for one in (old, hasty)]
+        problems = [await grants_a_name(old, down, count)]
+        await hasty.acquire(name_on(down, count, "hasty:"), wait=SERVES_S)
         for node_id in nodes.shards[down]:
             nodes.kill(node_id)
         begin_ns = time.monotonic_ns()

@@ -1,6 +1,5 @@
 /** Which shard of a set a name belongs to ("Shards" in wire/PROTOCOL.md). */
 
-import { crc32 } from "node:zlib";
 import { BadRequest } from "./errors.js";
 import { Limits } from "./wire/protocol.js";
 import { int, resource } from "./wire/requests.js";
@@ -27,6 +26,8 @@ export function placementKey(name) {
 export function shardOf(name, count) {
   resource(name, "name");
   int(1, Limits.SHARDS_MAX)(count, "count");
+  // Loaded here, because a client of an unsharded cluster never needs it.
+  const { crc32 } = process.getBuiltinModule("node:zlib");
   return Math.floor((crc32(placementKey(name)) * count) / 2 ** 32);
 }
 
