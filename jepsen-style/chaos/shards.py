@@ -48,9 +48,9 @@ async def outage(nodes: Nodes, down: int) -> Outage:
     """Kill a shard, use the others through a client whose endpoints are all dead, and start it again."""
     count, endpoints = len(nodes.shards), nodes.endpoints_of(down)
     async with (
-        AsyncClient(endpoints, timeout=SERVES_S) as old,
-        AsyncClient(nodes.endpoints, timeout=SERVES_S) as new,
-        AsyncClient(endpoints, timeout=GIVES_UP_S) as hasty,
+        AsyncClient(endpoints, request_timeout=SERVES_S) as old,
+        AsyncClient(nodes.endpoints, request_timeout=SERVES_S) as new,
+        AsyncClient(endpoints, request_timeout=GIVES_UP_S) as hasty,
     ):
         problems = [await grants_a_name(old, down, count)]
         await hasty.acquire(name_on(down, count, "hasty:"), wait=SERVES_S)
