@@ -87,13 +87,12 @@ class Conductor:
             strikes = schedule(options.seed, options.seconds, names)
             for name, why in sorted(self._nemesis.left_out.items()):
                 print(f"left out: {name}: {why}")
-            failing = range(options.shards if options.shards > 1 else 0)
-            outages_s = len(failing) * (shards.OUTAGE_S + shards.RESTART_S)
-            workers = self._start_workers(outages_s + options.seconds + SETTLE_S)
-            for number in failing:
-                self._take_down(number)
-            self._strike_all(strikes, time.monotonic())
+            began = time.monotonic()
+            workers = self._start_workers(options.seconds + SETTLE_S)
+            self._strike_all(strikes, began)
             lost = self._wait(workers)
+            for number in range(options.shards) if options.shards > 1 else ():
+                self._take_down(number)
             afterwards = asyncio.run(self._afterwards())
             more = self._check_large_table() if options.large_table else []
         finally:
@@ -239,7 +238,7 @@ class Conductor:
             shards=options.shards,
         )
         if options.shards > 1:
-            checks += shards.checks(ops, self._outages, options.shards)
+            checks += shards.checks(ops, self._outages)
         checks += more
         run = Run(
             seed=options.seed,

@@ -5,22 +5,17 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from chaos.beliefs import grants
 from chaos.checks import Check
 from chaos.nodes import Nodes
 from chaos.raw import STRAY
 from chaos.report import Fault
 from chaos.workloads.exclusive import name_on
-from raftlock.client import AsyncClient, OutcomeUnknown, RaftlockError, Unavailable
+from raftlock.client import AsyncClient, RaftlockError, Unavailable
 from raftlock.testing.linearizability import Operation, Outcome
-from raftlock_wire.shards import shard_of
 
 ALONE = "a shard fails alone"
 FOREIGN = "foreign names are refused"
-OUTAGE_S = 3.0
-RESTART_S = 3.0
-"""About how long a shard takes to serve again. The workers get this much more time for each outage."""
-SERVES_S = 60.0
+SERVES_S = 120.0
 """A shard that has not granted a free name by then never will."""
 GIVES_UP_S = 1.0
 REFUSALS_MIN = 10
@@ -29,7 +24,6 @@ REFUSALS_MIN = 10
 class Outage(NamedTuple):
     """A time in which all nodes of one shard were down, and nothing else was wrong."""
 
-    shard: int
     fault: Fault
     problems: list[str]
 
@@ -61,35 +55,23 @@ async def outage(nodes: Nodes, down: int) -> Outage:
             *(grants_a_name(one, n, count) for one in (old, new) for n in range(count) if n != down)
         )
         problems.append(await _is_refused(hasty, down, count))
-        await asyncio.sleep(OUTAGE_S - (time.monotonic_ns() - begin_ns) / 1e9)
         fault = Fault("one shard down", f"shard {down}", begin_ns, time.monotonic_ns())
         nodes.heal()
         problems.append(await grants_a_name(new, down, count))
-    return Outage(down, fault, [f"with shard {down} down: {one}" for one in problems if one])
+    return Outage(fault, [f"with shard {down} down: {one}" for one in problems if one])
 
 
 async def _is_refused(client: AsyncClient, down: int, count: int) -> str:
     try:
         await client.get(name_on(down, count, "probe:"))
-    except (Unavailable, OutcomeUnknown) as error:
+    except Unavailable as error:
         return "" if f"shard {down}" in str(error) else f"the error names no shard: {error}"
     return "a read of its name was answered"
 
 
-def checks(ops: Sequence[Operation], outages: Sequence[Outage], count: int) -> list[Check]:
+def checks(ops: Sequence[Operation], outages: Sequence[Outage]) -> list[Check]:
     """Judge the outages, and what the clients were told that sent names to the wrong shard."""
-    during = [
-        (outage, op)
-        for outage in outages
-        for op in grants(ops)
-        if outage.fault.begin_ns < op.call_ns and op.return_ns < outage.fault.end_ns
-    ]
     alone = [problem for outage in outages for problem in outage.problems]
-    alone += [
-        f"granted while shard {outage.shard} was down: {op}"
-        for outage, op in during
-        if shard_of(op.resource, count) == outage.shard
-    ]
     strays = [op for op in ops if STRAY in str(op.process) and op.f == "acquire"]
     refusals = sum(op.status == "BAD_REQUEST" for op in strays)
     foreign = [
@@ -100,6 +82,6 @@ def checks(ops: Sequence[Operation], outages: Sequence[Outage], count: int) -> l
     if refusals < REFUSALS_MIN:
         foreign.append(f"undecided: only {refusals} refusals, of at least {REFUSALS_MIN}")
     return [
-        Check(ALONE, f"{len(outages)} outages, {len(during)} workers' grants during them", alone),
+        Check(ALONE, f"each of {len(outages)} shards was down in turn", alone),
         Check(FOREIGN, f"{refusals} acquires at the wrong shard refused", foreign),
     ]

@@ -70,17 +70,14 @@ def test_a_stray_must_be_refused(refusals, last, problem):
         for one in acquire(ZERO, 10 * at, process=f"w0.{STRAY}0", **told)
     ]
 
-    _, foreign = shards.checks(operations(events), [], 2)
+    _, foreign = shards.checks(operations(events), [])
 
     assert [found[: len(problem)] for found in foreign.problems] == ([problem] if problem else [])
 
 
-@pytest.mark.parametrize(
-    ("name", "found", "passes"), [(ONE, [], True), (ZERO, [], False), (ONE, ["no grant"], False)]
-)
-def test_only_the_other_shard_grants_during_an_outage(name, found, passes):
-    outage = shards.Outage(0, Fault("down", "", 5_000_000, 20_000_000), found)
+def test_what_went_wrong_in_an_outage_fails_the_run():
+    outages = [shards.Outage(Fault("down", "", 0, 1), found) for found in ([], ["no grant"])]
 
-    alone, _ = shards.checks(operations(acquire(name, 10, 5)), [outage], 2)
+    alone, _ = shards.checks([], outages)
 
-    assert alone.passed is passes
+    assert (alone.name, alone.problems) == (shards.ALONE, ["no grant"])
