@@ -37,12 +37,15 @@ def parse_endpoints(text: str, where: str = "") -> list[str]:
         raise click.UsageError(str(error)) from error
 
 
-def connect(endpoints: str, timeout: float, owner: str | None = None) -> AsyncClient:
-    """Return a client for the connection options. Raise UsageError if they are invalid."""
+def connect(
+    endpoints: str, timeout: float, owner: str | None = None, *, shard: int | None = None
+) -> AsyncClient:
+    """Return a client for the connection options, confined to `shard` if given. Raise UsageError."""
     addresses = parse_endpoints(endpoints)
-    return AsyncClient(
+    client = AsyncClient(
         addresses, owner=owner, request_timeout=timeout, tls=tls(), access_key=access_key()
     )
+    return client if shard is None else client.shard(shard)
 
 
 def asking(timeout_s: float) -> Progress:

@@ -37,6 +37,7 @@ SECTIONS = {
         "status": ("commands.cluster.status:status", "Show the role and health of each node."),
         "members": ("commands.cluster.members:members_group", "List or change cluster members, or transfer leadership."),
         "settings": ("commands.cluster.settings:settings_group", "Show or change cluster-wide settings."),
+        "shards": ("commands.cluster.shards:shards_group", "List the shards, locate a name, or replace a lost shard."),
         "bench": ("commands.cluster.bench:bench", "Measure the throughput and latency of a running cluster."),
     },
     "Nodes": {

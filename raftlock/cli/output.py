@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import sys
+from collections.abc import Container, Sequence
 from typing import Any, NoReturn
 
 import click
@@ -29,6 +30,18 @@ def emit(as_json: bool, values: dict[str, Any], text: str) -> None:
 def counted(count: int, one: str, many: str = "") -> str:
     """Return a count with its noun. `many` is the plural, if irregular."""
     return f"{count} {one if count == 1 else many or one + 's'}"
+
+
+def aligned(rows: Sequence[Sequence[str]], *, right: Container[int] = ()) -> list[str]:
+    """Return rows as aligned lines, with the columns in `right` flush right. The last is not padded."""
+    widths = [*(max(map(len, column)) for column in zip(*rows, strict=True))][:-1]
+    return [
+        "  ".join(
+            cell.rjust(width) if at in right else cell.ljust(width)
+            for at, (cell, width) in enumerate(zip(row, [*widths, 0], strict=True))
+        )
+        for row in rows
+    ]
 
 
 def printable(text: str) -> str:

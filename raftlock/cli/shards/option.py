@@ -1,11 +1,12 @@
 """The --shard option. This module imports no client."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 import click
 
 from raftlock.cli.params import Integer
+from raftlock_wire.limits import SHARDS_MAX
 
 
 def shard_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -13,7 +14,12 @@ def shard_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]
 
     It ignores RAFTLOCK_SHARD, a node's setting: beside a node, that would silently narrow a command to its shard.
     """
-    return click.option("--shard", type=Integer(0), metavar="N", help=text)
+    return click.option("--shard", type=Integer(0, SHARDS_MAX - 1), metavar="N", help=text)
+
+
+def named(numbers: Collection[int]) -> str:
+    """Return shard numbers for a message."""
+    return f"shard{'s' if len(numbers) > 1 else ''} {', '.join(map(str, numbers))}"
 
 
 def chosen(shard: int | None, count: int) -> range:

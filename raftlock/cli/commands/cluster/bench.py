@@ -11,10 +11,11 @@ from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import emit, fail
 from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.shards.leaders import find_leaders
 from raftlock.cli.tls import tls
 from raftlock.client import AcquireResult, RaftlockError
 from raftlock.client.access_keys import key_now
-from raftlock.loadgen.load import Tally, find_leader, run_load
+from raftlock.loadgen.load import Tally, run_load, stem_on
 from raftlock_wire.limits import ORDINARY_REQUESTS_MAX, SLOTS_MAX
 
 CONNECTIONS_MAX = 1_000
@@ -31,7 +32,7 @@ WHY_S = 2.0
     type=Integer(1, CONNECTIONS_MAX),
     default=8,
     show_default=True,
-    help="Number of connections, each with its own session.",
+    help="Number of connections to each shard, each with its own session.",
 )
 @click.option(
     "--depth",
@@ -57,7 +58,7 @@ def bench(
 
     Acquires and releases locks in a loop. Each request in flight uses its own lock name (bench:…), so there is no
     contention. Every operation is fsynced on a quorum, as usual. A failover during the run shows up as errors in
-    the result.
+    the result. On a set, every shard gets this load at the same time, and the figures are for the whole set.
 
     This puts real load on the cluster. Locks left over at the end are released or expire within ten seconds.
 
@@ -79,10 +80,12 @@ def bench(
         )
     addresses, context, key = parse_endpoints(endpoints), tls(), access_key()
 
-    async def main() -> tuple[str, Tally, float]:
-        leader = await find_leader(addresses, timeout=timeout, tls=context)
-        tally, took = await run_load(
-            leader,
+    leaders: list[str] = []
+
+    async def main() -> tuple[Tally, float]:
+        leaders.extend(await find_leaders(addresses, timeout))
+        return await run_load(
+            leaders,
             connections=connections,
             depth=depth,
             seconds=seconds,
@@ -90,19 +93,18 @@ def bench(
             tls=context,
             access_key=key_now(key),
         )
-        return leader, tally, took
 
     began = time.monotonic()
     try:
-        leader, tally, took = run(main(), Progress("measuring", of_s=seconds + WARM_UP_S))
+        tally, took = run(main(), Progress("measuring", of_s=seconds + WARM_UP_S))
     except OSError as error:
         took_s = time.monotonic() - began
         fail(
-            f"the benchmark was aborted after {took_s:.1f} s: {str(error) or run(why_refused(addresses))}"
+            f"the benchmark was aborted after {took_s:.1f} s: {str(error) or run(why_refused(addresses, len(leaders)))}"
         )
     p50_ms, p90_ms, p99_ms, max_ms = tally.percentiles_ms(0.5, 0.9, 0.99, 1.0)
     values: dict[str, Any] = {
-        "leader": leader,
+        **({"leaders": leaders} if len(leaders) > 1 else {"leader": leaders[0]}),
         "connections": connections,
         "depth": depth,
         "seconds": round(took, 3),
@@ -123,18 +125,21 @@ def bench(
         )
 
 
-async def why_refused(addresses: list[str]) -> str:
-    """Try one acquire, and return why it fails.
+async def why_refused(addresses: list[str], shard_count: int) -> str:
+    """Try one acquire on each shard, and return why it fails.
 
     The load generator retries refused requests until it times out, which hides the cause.
     """
     try:
         async with connect(",".join(addresses), WHY_S) as client:
-            found = await client.try_acquire(f"bench:{os.urandom(3).hex()}", ttl=WHY_S)
+            for shard in range(shard_count):
+                name = stem_on(shard, shard_count) + os.urandom(3).hex()
+                found = await client.try_acquire(name, ttl=WHY_S)
+                if isinstance(found, AcquireResult):
+                    who = f"shard {shard}" if shard_count > 1 else "the cluster"
+                    return f"{who} is refusing acquires: {found.why or found.status.name}"
     except RaftlockError as error:
         return str(error)
-    if isinstance(found, AcquireResult):
-        return f"the cluster is refusing acquires: {found.why or found.status.name}"
     return "its last requests timed out, but the cluster is accepting acquires again"
 
 
@@ -150,9 +155,15 @@ def table(values: dict[str, Any]) -> str:
     head = f"{'connections':>11}{'depth':>7}" + "".join(f"{n:>10}" for n in names.values())
     row = f"{values['connections']:>11}{values['depth']:>7}{values['operations_per_second']:>10,}"
     row += "".join(f"{values[key]:>10.2f}" for key in list(names)[1:])
+    leaders = values.get("leaders")
+    where = (
+        f"the leaders of {len(leaders)} shards, {', '.join(leaders)}"
+        if leaders
+        else f"the leader, {values['leader']}"
+    )
     about = (
         f"{values['operations']:,} operations (acquire or release, each fsynced on a quorum) in "
-        f"{values['seconds']:.1f} s on the leader, {values['leader']}"
+        f"{values['seconds']:.1f} s on {where}"
     )
     refused = ", ".join(f"{count} {name}" for name, count in values["errors"].items())
     return f"{head}\n{row}\n{about}" + (f"\nerrors: {refused}" if refused else "")

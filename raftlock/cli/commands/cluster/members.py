@@ -6,12 +6,14 @@ from typing import Any
 
 import click
 
-from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connect import asking, run
 from raftlock.cli.connection_flags import endpoints_option, group_options
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.shards.clients import from_each, shard_client, shard_clients
+from raftlock.cli.shards.option import shard_option
 from raftlock.cli.tls import tls
 from raftlock.client import (
     AsyncClient,
@@ -37,12 +39,16 @@ wait_option = click.option(
     show_default=True,
     help="How long to wait for the node to catch up before it is promoted.",
 )
+which_shard = shard_option("The shard to change. Required on a set of shards.")
 reason_option = click.option(
     "--reason", required=True, help="Why you are doing this; recorded in the audit log."
 )
 
 
-def _address(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
+def checked_address(
+    context: click.Context, param: click.Parameter, value: str | None
+) -> str | None:
+    """Validate a HOST:PORT parameter."""
     try:
         return None if value is None else arguments.endpoint(value.strip())
     except ValueError as error:
@@ -55,7 +61,7 @@ def members_group(**_flags: str | None) -> None:
     """List or change cluster members, or transfer leadership.
 
     Members change one at a time. A new node joins as a learner, which replicates the log but does not count towards
-    the quorum, and is then promoted to a voter.
+    the quorum, and is then promoted to a voter. Each shard of a set has its own members and node IDs.
 
     \b
     Examples:
@@ -65,9 +71,10 @@ def members_group(**_flags: str | None) -> None:
 
 
 @members_group.command(name="list")
+@shard_option("List only this shard.")
 @json_option
 @endpoints_option
-def members_list(as_json: bool, endpoints: str, timeout: float) -> None:
+def members_list(shard: int | None, as_json: bool, endpoints: str, timeout: float) -> None:
     """List the members, as the leader sees them.
 
     `behind` is the number of log entries that a member has not acknowledged. `heard` is the time since it last
@@ -83,12 +90,18 @@ def members_list(as_json: bool, endpoints: str, timeout: float) -> None:
       69  the cluster is unreachable or has no leader
     """
 
-    async def main() -> Members:
-        async with connect(endpoints, timeout) as client:
-            return await client.members()
+    async def main() -> dict[int, Members]:
+        async with shard_clients(endpoints, timeout, shard) as shards:
+            return await from_each(shards, lambda client: client.members())
 
     found = run(main(), asking(timeout))
-    emit(as_json, _to_json(found), table(found))
+    if len(found) == 1:
+        (only,) = found.values()
+        emit(as_json, _to_json(only), table(only))
+        return
+    values = [{"shard": number, **_to_json(one)} for number, one in found.items()]
+    tables = (f"shard {number}\n{table(one)}" for number, one in found.items())
+    emit(as_json, {"shards": values}, "\n\n".join(tables))
 
 
 def table(found: Members) -> str:
@@ -112,7 +125,7 @@ def table(found: Members) -> str:
 
 
 @members_group.command(name="add")
-@click.argument("peer", metavar="PEER_HOST:PORT", callback=_address)
+@click.argument("peer", metavar="PEER_HOST:PORT", callback=checked_address)
 @click.option(
     "--promote", is_flag=True, help="Wait for the node to catch up, then make it a voter."
 )
@@ -121,11 +134,12 @@ def table(found: Members) -> str:
     "client_address",
     default=None,
     metavar="HOST:PORT",
-    callback=_address,
+    callback=checked_address,
     help="The node's client address, if it differs from the one in its configuration.",
 )
 @wait_option
 @reason_option
+@which_shard
 @json_option
 @endpoints_option
 def members_add(
@@ -134,6 +148,7 @@ def members_add(
     client_address: str | None,
     wait_s: float,
     reason: str,
+    shard: int | None,
     as_json: bool,
     endpoints: str,
     timeout: float,
@@ -160,7 +175,7 @@ def members_add(
         raise click.UsageError(f"{peer!r} {error}") from error
 
     async def main() -> int:
-        async with connect(endpoints, timeout) as client:
+        async with shard_client(endpoints, timeout, shard) as client:
             node = await _identify(client, peer, timeout)
             before = await client.members()
             if node.cluster_id not in ("", before.cluster_id):
@@ -186,12 +201,14 @@ def members_add(
 @node_argument
 @wait_option
 @reason_option
+@which_shard
 @json_option
 @endpoints_option
 def members_promote(
     node_id: int,
     wait_s: float,
     reason: str,
+    shard: int | None,
     as_json: bool,
     endpoints: str,
     timeout: float,
@@ -212,7 +229,7 @@ def members_promote(
     """
 
     async def main() -> None:
-        async with connect(endpoints, timeout) as client:
+        async with shard_client(endpoints, timeout, shard) as client:
             member = (await client.members()).get(node_id)
             if member is None:
                 fail(f"node {node_id} is not a member")
@@ -225,10 +242,11 @@ def members_promote(
 @members_group.command(name="remove")
 @node_argument
 @reason_option
+@which_shard
 @json_option
 @endpoints_option
 def members_remove(
-    node_id: int, reason: str, as_json: bool, endpoints: str, timeout: float
+    node_id: int, reason: str, shard: int | None, as_json: bool, endpoints: str, timeout: float
 ) -> None:
     """Remove a member, whether it is up or down.
 
@@ -248,7 +266,7 @@ def members_remove(
     """
 
     async def main() -> str:
-        async with connect(endpoints, timeout) as client:
+        async with shard_client(endpoints, timeout, shard) as client:
             member = (await client.members()).get(node_id)
             if member is None:
                 return "was not a member; nothing was changed"
@@ -261,10 +279,16 @@ def members_remove(
 @members_group.command(name="transfer-leader")
 @click.argument("node_id", type=Integer(1, 65_535), metavar="[ID]", required=False)
 @reason_option
+@which_shard
 @json_option
 @endpoints_option
 def members_transfer_leader(
-    node_id: int | None, reason: str, as_json: bool, endpoints: str, timeout: float
+    node_id: int | None,
+    reason: str,
+    shard: int | None,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
 ) -> None:
     """Move leadership to another voter, without failing a request.
 
@@ -283,7 +307,7 @@ def members_transfer_leader(
     """
 
     async def main() -> int:
-        async with connect(endpoints, timeout) as client:
+        async with shard_client(endpoints, timeout, shard) as client:
             return await client.transfer_leader(node_id, reason=reason)
 
     _done(as_json, run(main(), asking(timeout)), "leader", "is the leader")

@@ -1,27 +1,25 @@
 """`raftlock status`: the role and health of each node."""
 
-import asyncio
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
 from raftlock.cli.connect import asking, parse_endpoints, run
 from raftlock.cli.connection_flags import endpoints_option
-from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, explain_failure
-from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
+from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT
+from raftlock.cli.output import EXIT_UNAVAILABLE, aligned, emit, fail, printable
 from raftlock.cli.params import json_option
+from raftlock.cli.shards.health import notes_on_others, why_absent
+from raftlock.cli.shards.option import chosen, shard_option
+from raftlock.cli.shards.survey import TIMEOUT_S, Answers, Survey, statuses_in, survey
 from raftlock.cli.times import shown
-from raftlock.cli.tls import tls
-from raftlock.client import NodeStatus, Unavailable
-from raftlock.client.net.connection import fetch_status
+from raftlock.client import NodeStatus
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
-TIMEOUT_S = 2.0
-"""A node that does not respond within this time counts as unreachable."""
 ROLLED_BACK = "has lost data"
 COLUMNS = ("node", "address", "role", "term", "commit", "applied", "health")
-_NUMBERS = frozenset({"node", "term", "commit", "applied"})
+_NUMBERS = frozenset({"shard", "node", "term", "commit", "applied"})
 TABLE_WARN_SHARE = 0.8
 _FREE_TABLE = "Look for leaked locks with `raftlock list`, and release them with `raftlock force-release --owner`"
 _NO_ROOM = {
@@ -36,14 +34,17 @@ _STALE_FILES = {
 
 
 @click.command()
+@shard_option("Show only this shard.")
 @json_option
 @endpoints_option
-def status(as_json: bool, endpoints: str, timeout: float) -> None:
+def status(shard: int | None, as_json: bool, endpoints: str, timeout: float) -> None:
     """Show the role and health of each node.
 
     Queries every address in --endpoints, waiting at most 2 s, and says why a node is unreachable. `commit` is the
     last log entry that a node knows to be committed, and `applied` is the last one that it has applied. Warnings,
     such as "one more failure would stop the cluster", do not change the exit code.
+
+    On a set of shards, one address is enough: it finds and queries the nodes of every shard.
 
     \b
     Example:
@@ -51,65 +52,94 @@ def status(as_json: bool, endpoints: str, timeout: float) -> None:
 
     \b
     Exit codes:
-      0   the cluster can grant locks
+      0   the cluster can grant locks; on a set, every shard can
       69  it cannot: it is unreachable, has no leader, has a full disk or lock
-          table, or is waiting after `raftlock recover`
+          table, is waiting after `raftlock recover`, or has not joined its set
     """
     asked = parse_endpoints(endpoints)
-    timeout_s = min(timeout, TIMEOUT_S)
-    answers = run(ask_all(asked, timeout_s), asking(timeout_s))
-    rows = [_row(endpoint, answer) for endpoint, answer in answers.items()]
-    _mark_rolled_back(rows)
-    text = table(rows)
-    leader = next((r["id"] for r in rows if r["role"] == "leader" and r["healthy"]), None)
-    if leader is None and (leader := _leader_elsewhere(answers)) is not None:
-        text += f"\nnode {leader} is the leader, but is not among the nodes that responded"
-    statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
-    found = warnings(statuses)
-    text = "\n".join(
-        [text, *_audit_reach(statuses), *(click.style(f"warning: {w}", fg="yellow") for w in found)]
-    )
-    why = _why_no_leader(rows) if leader is None else why_nothing_is_granted(statuses)
-    if not why:
-        emit(as_json, {"status": "OK", "leader": leader, "nodes": rows, "warnings": found}, text)
+    surveying = survey(asked, timeout, lambda count: chosen(shard, count))
+    found = run(surveying, asking(min(timeout, TIMEOUT_S)))
+    numbers = chosen(shard, len(found.shards))
+    report = _of_set(found, numbers) if found.is_sharded else _of_cluster(found.shards[0].answers)
+    statuses = [one for number in numbers for one in found.shards[number].statuses.values()]
+    alerts = (click.style(f"warning: {w}", fg="yellow") for w in report.values["warnings"])
+    text = "\n".join([*report.lines, *_audit_reach(statuses), *alerts])
+    if not report.problem:
+        emit(as_json, {"status": "OK", **report.values}, text)
         return
     if not as_json:
         click.echo(text)
-    fail(why, EXIT_UNAVAILABLE, leader=leader, nodes=rows, warnings=found)
+    fail(report.problem, EXIT_UNAVAILABLE, **report.values)
 
 
-async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatus | str]:
-    """Query all nodes in parallel. Return each one's status or error."""
+class Report(NamedTuple):
+    """The state of a cluster or a set."""
 
-    context = tls()
-
-    async def ask(endpoint: str) -> NodeStatus | str:
-        try:
-            return await fetch_status(endpoint, timeout=timeout_s, tls=context)
-        except (OSError, TimeoutError, Unavailable) as error:
-            return explain_failure(error, endpoint, timeout_s)
-
-    return dict(zip(endpoints, await asyncio.gather(*map(ask, endpoints)), strict=True))
+    lines: list[str]
+    values: dict[str, Any]
+    """Its JSON form."""
+    problem: str
+    """Why it cannot grant locks, or empty text."""
 
 
-def table(rows: list[dict[str, Any]]) -> str:
+def _of_cluster(answers: Answers) -> Report:
+    rows = [_row(endpoint, answer) for endpoint, answer in answers.items()]
+    _mark_rolled_back(rows)
+    lines = [table(rows)]
+    leader = next((r["id"] for r in rows if r["role"] == "leader" and r["healthy"]), None)
+    if leader is None and (leader := _leader_elsewhere(answers)) is not None:
+        lines.append(f"node {leader} is the leader, but is not among the nodes that responded")
+    statuses = list(statuses_in(answers).values())
+    why = _why_no_leader(rows) if leader is None else why_nothing_is_granted(statuses)
+    return Report(lines, {"leader": leader, "nodes": rows, "warnings": warnings(statuses)}, why)
+
+
+def _of_set(found: Survey, numbers: range) -> Report:
+    rows, shards, notes, alerts = [], [], [], []
+    for shard in (found.shards[number] for number in numbers):
+        its, name = _of_cluster(shard.answers), f"shard {shard.number}"
+        # Sorted, so that the table is the same from every endpoint.
+        nodes = sorted(its.values["nodes"], key=lambda row: (row["id"] is None, row["id"]))
+        rows += [{"shard": shard.number, **row} for row in nodes]
+        notes += [f"{name}: {line}" for line in its.lines[1:]]
+        alerts += [f"{name}: {warning}" for warning in its.values["warnings"]]
+        problem = why_absent(found, shard) or its.problem
+        if shard.statuses and not any(status.leader for status in shard.statuses.values()):
+            problem = its.problem
+        shards.append(
+            {
+                "shard": shard.number,
+                "generation": shard.generation,
+                "cluster_id": shard.cluster_id or None,
+                "leader": its.values["leader"],
+                "problem": problem or None,
+            }
+        )
+    rows += [{"shard": None, **_row(at, answer)} for at, answer in found.others.items()]
+    values = {
+        "set_id": found.set_id or None,
+        "shards": shards,
+        "nodes": rows,
+        "warnings": alerts + notes_on_others(found),
+    }
+    problems = (f"shard {one['shard']}: {one['problem']}" for one in shards if one["problem"])
+    return Report([table(rows, sharded=True), *notes], values, "\n".join(problems))
+
+
+def table(rows: list[dict[str, Any]], *, sharded: bool = False) -> str:
     """Return the rows as aligned lines, however long an address is."""
-    lines: list[tuple[str, ...]] = [COLUMNS]
-    advice = "raftlock members add" if any(row["id"] is not None for row in rows) else "see its log"
+    first = ("shard",) if sharded else ()
+    lines = [(*first, *COLUMNS)]
+    has_cluster = not sharded and any(row["id"] is not None for row in rows)
+    advice = "raftlock members add" if has_cluster else "see its log"
     for row in rows:
-        names = ("id", "address", "role", "term", "commit_index", "applied_index")
-        cells = ["-" if row[name] is None else str(row[name]) for name in names]
+        names = (*first, "id", "address", "role", "term", "commit_index", "applied_index")
+        cells = ["-" if row[name] is None else printable(str(row[name])) for name in names]
         preference = _PREFERENCES.get(row.get("leader_preference") or "", "")
         lines.append((*cells, _health(row, advice) + preference))
-    widths = [max(len(line[i]) for line in lines) for i in range(len(COLUMNS) - 1)]
-    aligned = [
-        "  ".join(
-            cell.rjust(width) if name in _NUMBERS else cell.ljust(width)
-            for name, cell, width in zip(COLUMNS, line, [*widths, 0], strict=True)
-        )
-        for line in lines
-    ]
-    return "\n".join([*aligned, *_split_cluster_warning(rows)])
+    numbers = {at for at, name in enumerate(lines[0]) if name in _NUMBERS}
+    split = [] if sharded else _split_cluster_warning(rows)
+    return "\n".join([*aligned(lines, right=numbers), *split])
 
 
 def _split_cluster_warning(rows: list[dict[str, Any]]) -> list[str]:
@@ -134,7 +164,7 @@ def _audit_reach(statuses: list[NodeStatus]) -> list[str]:
     return [f"the audit log on these nodes goes back to {since}"]
 
 
-def _leader_elsewhere(answers: dict[str, NodeStatus | str]) -> int | None:
+def _leader_elsewhere(answers: Answers) -> int | None:
     """Return the leader that a healthy follower names, as --endpoints may omit it."""
     known = (a.leader for a in answers.values() if isinstance(a, NodeStatus) and a.healthy)
     return next((leader for leader in known if leader), None)

@@ -21,6 +21,7 @@ SHOW_HOLDER_AFTER_S = 1.0
 _OVERLOADS = {
     "queue": "the cluster is overloaded",
     "disk": "the leader's disk is full (see `raftlock status`)",
+    "shards": "its shard has not joined the set (see `raftlock status`)",
     "audit": "the audit log is full (see `raftlock status`)",
 }
 

@@ -16,9 +16,11 @@ from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_NOT_HELD, EXIT_USAGE, counted, emit, fail, printable, warn
 from raftlock.cli.params import Text, Token, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.shards.option import shard_option
 from raftlock.client import AsyncClient, Forbidden, LockInfo, arguments
 from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import GrantState
+from raftlock_wire.shards import shard_of
 
 IN_FLIGHT_MAX = 512
 """Concurrent releases: enough to share each fsync, but too few to crowd out other clients."""
@@ -74,6 +76,7 @@ def _not_empty(context: click.Context, param: click.Parameter, value: str | None
 @click.option(
     "--now", is_flag=True, help="Free the lock immediately instead of when its lease expires."
 )
+@shard_option("With --owner or --prefix, select only locks on this shard.")
 @json_option
 @endpoints_option
 def force_release(
@@ -85,6 +88,7 @@ def force_release(
     dry_run: bool,
     reason: str | None,
     now: bool,
+    shard: int | None,
     as_json: bool,
     endpoints: str,
     timeout: float,
@@ -120,6 +124,10 @@ def force_release(
         raise click.UsageError("give either NAME, or --owner and/or --prefix")
     if name is None and token is not None:
         raise click.UsageError("--token can be used only with NAME, not with --owner or --prefix")
+    if name is not None and shard is not None:
+        raise click.UsageError(
+            "--shard can be used only with --owner or --prefix: NAME has its own"
+        )
     if every and (name is None or token is not None):
         raise click.UsageError("--all can be used only with NAME, and not with --token")
     if reason is None and not dry_run:
@@ -137,16 +145,16 @@ def force_release(
             yield await _sole_holder(client, name)
 
     def selected(client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
-        return _each_grant_once(matching(client), counts)
+        return _each_grant_once(client, matching(client), counts)
 
     async def show() -> None:
-        async with connect(endpoints, timeout) as client:
+        async with connect(endpoints, timeout, shard=shard) as client:
             async for page in selected(client):
                 click.echo("".join(_line(info, as_json) for info in page), nl=False)
 
     async def end_all(reason: str, progress: Progress) -> None:
         arguments.reason(reason)
-        async with connect(endpoints, timeout) as client:
+        async with connect(endpoints, timeout, shard=shard) as client:
             await release_all(client, selected(client), counts, progress, reason=reason, now=now)
 
     if dry_run or reason is None:
@@ -216,17 +224,22 @@ async def whole_names(pages: AsyncIterator[list[LockInfo]]) -> AsyncIterator[lis
 
 
 async def _each_grant_once(
-    pages: AsyncIterator[list[LockInfo]], counts: Counts
+    client: AsyncClient, pages: AsyncIterator[list[LockInfo]], counts: Counts
 ) -> AsyncIterator[list[LockInfo]]:
     """Count the grants, and yield one of several names only under the first that matches."""
-    seen: set[int] = set()
+    # Two shards may issue the same token.
+    seen: set[tuple[int, int]] = set()
+    shard_count = 0
     async for page in pages:
+        if not shard_count and any(info.names > 1 for info in page):
+            shard_count = len((await client.shards()).shards)
         grants = []
         for info in page:
-            if info.token not in seen:
+            grant = shard_of(info.resource, shard_count), info.token
+            if grant not in seen:
                 grants.append(info)
             if info.names > 1:
-                seen.add(info.token)
+                seen.add(grant)
         counts.matched += len(grants)
         counts.several_names = len(seen)
         yield grants

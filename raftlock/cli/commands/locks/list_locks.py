@@ -21,6 +21,7 @@ from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import check_stdout
 from raftlock.cli.output import counted, warn
 from raftlock.cli.params import Integer, json_option
+from raftlock.cli.shards.option import shard_option, the_one
 from raftlock.client import (
     AsyncClient,
     LockInfo,
@@ -96,6 +97,7 @@ class Filter:
 @click.option(
     "--waiting", is_flag=True, help="List what --owner or --session waits for, not what it holds."
 )
+@shard_option("Only locks on this shard. On a set, --session needs it.")
 @stale_option
 @click.option("--watch", is_flag=True, help="Refresh whenever a lock changes, until Ctrl-C.")
 @json_option
@@ -105,6 +107,7 @@ def list_locks(
     owner: str | None,
     session: int | None,
     waiting: bool,
+    shard: int | None,
     stale: bool,
     watch: bool,
     as_json: bool,
@@ -115,7 +118,8 @@ def list_locks(
 
     There is one line for each holder of each name. A lock must match every filter that you give. Long lists are
     read in pages, so they are not a consistent snapshot. --json prints one lock per line or, with --watch, one line
-    per refresh. If the list breaks off midway, the last line is an error object and the exit code is not 0.
+    per refresh. If the list breaks off midway, the last line is an error object and the exit code is not 0. On a
+    set it covers all shards, and fails if one that it needs is down.
 
     --watch refreshes at most once a second. Joining a queue changes no lock, so the number of waiters is that of
     the last refresh. With --waiting, --session, or --owner without --prefix, the list is read every second.
@@ -145,7 +149,10 @@ def list_locks(
     gc.set_threshold(GC_THRESHOLD)
 
     async def main() -> None:
-        async with connect(endpoints, timeout) as client:
+        async with connect(endpoints, timeout, shard=shard) as client:
+            if session is not None:
+                # Each shard numbers its own sessions.
+                the_one(shard, len((await client.shards()).shards))
             if watch:
                 await _keep_showing(client, wanted, as_json, timeout)
             elif as_json:

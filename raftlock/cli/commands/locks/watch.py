@@ -10,6 +10,7 @@ from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import follow
 from raftlock.cli.output import emit, printable
 from raftlock.cli.params import json_option
+from raftlock.cli.shards.option import shard_option
 from raftlock.client import Change
 
 
@@ -19,12 +20,14 @@ from raftlock.client import Change
 @click.option(
     "--cursor", help="Continue after the change that had this `cursor` in the output of --json."
 )
+@shard_option("Watch only this shard.")
 @json_option
 @endpoints_option
 def watch(
     name: str | None,
     prefix: str | None,
     cursor: str | None,
+    shard: int | None,
     as_json: bool,
     endpoints: str,
     timeout: float,
@@ -36,7 +39,7 @@ def watch(
     `reset` means that changes were missed, and is followed by the holders again.
 
     A line has the kind, name, owner, token and cause, separated by tabs. If its node fails, the watch resumes on
-    another.
+    another. On a set, changes are in order within each shard.
 
     \b
     Examples:
@@ -52,7 +55,7 @@ def watch(
         raise click.UsageError("give either NAME or --prefix")
 
     async def main() -> None:
-        async with connect(endpoints, timeout) as client:
+        async with connect(endpoints, timeout, shard=shard) as client:
             async for change in follow(client.watch(name, prefix=prefix, cursor=cursor)):
                 since = utc(change.since) if change.token else None
                 emit(as_json, asdict(change) | {"since": since}, _line(change))

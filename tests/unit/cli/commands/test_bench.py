@@ -36,10 +36,10 @@ def test_an_access_key_that_is_not_known_is_named(monkeypatch: pytest.MonkeyPatc
     node = FakeNode()
     node.refuses_hello = (int(Status.UNAUTHENTICATED), False, "who is that")
 
-    async def leader(*_: object, **__: object) -> str:
-        return node.endpoint
+    async def leader(*_: object, **__: object) -> list[str]:
+        return [node.endpoint]
 
-    monkeypatch.setattr(bench, "find_leader", leader)
+    monkeypatch.setattr(bench, "find_leaders", leader)
     monkeypatch.setenv("RAFTLOCK_ACCESS_KEY", "raftlock_x")
 
     result = CliRunner().invoke(main, ["bench", "--endpoints", node.endpoint])
@@ -69,13 +69,13 @@ def test_a_load_that_is_refused_to_its_end_says_why(
 ) -> None:
     """Its requests are repeated until the time is up, which says nothing: the refusal is named."""
 
-    async def leader(*_: object, **__: object) -> str:
-        return full.endpoint
+    async def leader(*_: object, **__: object) -> list[str]:
+        return [full.endpoint]
 
     async def no_end(*_: object, **__: object) -> None:
         raise TimeoutError
 
-    monkeypatch.setattr(bench, "find_leader", leader)
+    monkeypatch.setattr(bench, "find_leaders", leader)
     monkeypatch.setattr(bench, "run_load", no_end)
 
     result = CliRunner().invoke(main, ["bench", "--endpoints", full.endpoint])

@@ -8,10 +8,10 @@ import pytest
 from click import unstyle
 from click.testing import CliRunner, Result
 
-from raftlock.cli.commands.cluster import status as status_module
 from raftlock.cli.commands.cluster.status import table
 from raftlock.cli.errors import MAJORITY_HINT, explain_failure, hint
 from raftlock.cli.main import main
+from raftlock.cli.shards import survey
 from raftlock.client import NodeStatus
 from raftlock.client.net.connection import CLOSED
 from raftlock.client.net.reconnect import NO_LEADER
@@ -176,7 +176,7 @@ def test_a_removed_node_has_the_address_that_was_asked(monkeypatch: pytest.Monke
     async def fetch(endpoint: str, *, timeout: float, tls: None) -> NodeStatus:
         return removed
 
-    monkeypatch.setattr(status_module, "fetch_status", fetch)
+    monkeypatch.setattr(survey, "fetch_status", fetch)
     result = raftlock("status", "--endpoints", "n3:7401")
 
     assert result.stdout.splitlines()[1].split()[:3] == ["3", "n3:7401", "removed"]
@@ -198,7 +198,7 @@ def test_a_follower_names_a_leader_that_was_not_asked(
     async def fetch(endpoint: str, *, timeout: float, tls: None) -> NodeStatus:
         return follower
 
-    monkeypatch.setattr(status_module, "fetch_status", fetch)
+    monkeypatch.setattr(survey, "fetch_status", fetch)
     result = raftlock("status", "--endpoints", "n1:7401")
 
     assert (result.exit_code, says in result.output) == (code, True)
@@ -230,8 +230,8 @@ def test_all_nodes_are_asked_at_the_same_time(monkeypatch: pytest.MonkeyPatch) -
         at_the_answer.append(len(asked))
         raise TimeoutError
 
-    monkeypatch.setattr(status_module, "fetch_status", fetch)
-    answers = asyncio.run(status_module.ask_all(["a:1", "b:1", "c:1"], 2.0))
+    monkeypatch.setattr(survey, "fetch_status", fetch)
+    answers = asyncio.run(survey.ask_all(["a:1", "b:1", "c:1"], 2.0))
 
     assert at_the_answer == [3, 3, 3]
     assert answers == dict.fromkeys(["a:1", "b:1", "c:1"], "it did not answer within 2 s")
@@ -268,7 +268,7 @@ def status_of(monkeypatch: pytest.MonkeyPatch, *changes: dict) -> Result:
     async def fetch(endpoint: str, **_: object) -> NodeStatus:
         return NodeStatus(address=endpoint, **nodes[endpoint])
 
-    monkeypatch.setattr(status_module, "fetch_status", fetch)
+    monkeypatch.setattr(survey, "fetch_status", fetch)
     return raftlock("status", "--endpoints", ",".join(nodes))
 
 
