@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.gateways.http.server import HttpServer
 from raftlock.gateways.ports import ClientPort
 from raftlock.gateways.shards.inbound import Channel, InboundLinks
@@ -21,6 +22,7 @@ from raftlock.replica import handshake
 from raftlock.replica.disk.jobs import Job
 from raftlock.replica.effects import Effects
 from raftlock.replica.replica import Replica
+from raftlock.server.audit.shard_label import ShardLabel
 from raftlock.server.audit.shipper_process import ShippedFile, ShipperSupervisor, shipper_command
 from raftlock.server.audit.threads import AuditThreads
 from raftlock.server.bootstrap.self_bootstrap import SelfBootstrap
@@ -100,6 +102,9 @@ class Node:
         """The membership, and this node's entry in it, when its addresses were last checked."""
         self.runner: TimedRunner | None = None
         self._http = HttpServer(self) if config.http == "on" else None
+        self._label = (
+            ShardLabel(config.data_dir / AUDIT_DIRECTORY) if config.audit == "on" else None
+        )
         self.shipping: ShipperSupervisor | None = None
         if config.audit_tier:
             self.shipping = ShipperSupervisor(shipper_command(config), ShippedFile(config))
@@ -190,6 +195,7 @@ class Node:
             self.runner, name="raftlock-disk", done=self._job_done, failed=self.fail
         )
         self._disk.start()
+        self._label_audit()
         self.audit_threads = AuditThreads(self, self._replica)
         self.audit_threads.start()
         if self.shipping is not None:
@@ -284,6 +290,7 @@ class Node:
             self._list_gateways()
         if self._replica.raft.leader_id == NO_NODE and not self._replica.removal.known:
             self._warn_if_leaderless()
+        self._label_audit()
         if self.shipping is not None:
             self.shipping.lead(leads=self._replica.serving)
             self._replica.recorder.shipped(self.shipping.spans)
@@ -487,6 +494,10 @@ class Node:
     def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
         """Queue the read of an audit segment part for a peer. Return whether it will be answered."""
         return self.audit_threads is not None and self.audit_threads.asked(connection, ask)
+
+    def _label_audit(self) -> None:
+        if self._label is not None and self._replica is not None:
+            self._label.follow(self._replica.placement, self._now_us)
 
     def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
         """Answer the leader of another shard. Raise BadFrame."""

@@ -22,7 +22,11 @@ class Beginning(NamedTuple):
 
     def truncates(self, since: datetime | None) -> bool:
         """Return whether a query from `since` (None: all time) may reach back before this record."""
-        return self.entry_index > 1 and (since is None or since < self.time + self.within)
+        return self.entry_index > 1 and self.is_after(since)
+
+    def is_after(self, since: datetime | None) -> bool:
+        """Return whether this record may be later than `since` (None: the beginning of time)."""
+        return since is None or since < self.time + self.within
 
 
 def beginning_at(index: int, wall_us: int) -> Beginning:

@@ -124,6 +124,8 @@ class Tally:
         """Grants that began but did not end in these rows. Set by `finish`."""
         self.operations: Counter[tuple[str, str]] = Counter()
         """By (operation, status)."""
+        self.shards: Counter[int] = Counter()
+        """Rows by shard. Empty for an unsharded cluster."""
         self.uses: BoundedTable[LockUsage] = BoundedTable(
             LockUsage, attrgetter("weight"), size_max=names_max
         )
@@ -154,7 +156,9 @@ class Tally:
         """By resource and acquire: the waiter's owner and start."""
 
     def add(self, rows: Sequence[Row]) -> None:
-        """Consume rows in log order."""
+        """Consume rows by time. Holds and waits are paired by resource, which has one shard."""
+        if rows and "shard" in rows[0]:
+            self.shards.update(row["shard"] for row in rows)
         self.rows += len(rows)
         self.operations.update(map(_kind, rows))
         for row in rows:

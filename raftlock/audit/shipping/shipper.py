@@ -7,12 +7,14 @@ be killed at any time, and several can run at once. It only reads the node's fil
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
 from raftlock.audit.segments.format import AuditDamaged, Header, decode_header
 from raftlock.audit.segments.reader import Directory
+from raftlock.audit.shards import ShardLog, read_label
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.shipping.compare import difference
 from raftlock.audit.shipping.lost_ranges import list_gaps
@@ -39,6 +41,7 @@ from raftlock.audit.stores.manifest import (
     parse_key,
     shipped,
 )
+from raftlock.audit.stores.shard_store import SET_KEY, encode_set, part_of
 from raftlock.audit.stores.store import Listed, ObjectStore, StoreUnavailable, sha256_of
 
 SPANS_MAX = 256
@@ -86,7 +89,9 @@ class Shipper:
 
     def __init__(self, directory: Directory, tier: ObjectStore) -> None:
         self._directory = directory
-        self._tier = tier
+        self._whole = self._tier = tier
+        """The store, and the part of it that is this log's."""
+        self._log: ShardLog | None = None
         self._headers: dict[str, Header] = {}
         self._keys: dict[str, str] = {}
         """The object key of each local segment, by file name."""
@@ -124,7 +129,7 @@ class Shipper:
         """
         found = PassResult()
         names = self._refresh(found)
-        if not names:
+        if not names or not self._find_part(found):
             return found
         self._claim(self._headers[names[0]].cluster_id)
         self._list_manifests()
@@ -154,6 +159,8 @@ class Shipper:
     def lag(self) -> Lag:
         """List the store and return the current lag. Raise StoreUnavailable or StoreRefused."""
         names = self._refresh(PassResult())
+        if not self._find_part(PassResult()):
+            return self.waiting()[0]
         self._list_manifests()
         self._list_days(names)
         for name in names:
@@ -213,6 +220,19 @@ class Shipper:
                 self._headers[name], self._keys[name] = header, key_of(header)
         return [name for name in names if name in self._headers]
 
+    def _find_part(self, found: PassResult) -> bool:
+        """Choose this log's part of the store. Return False while a shard has not joined a set."""
+        if self._log is None:
+            try:
+                log = read_label(self._directory.path)
+            except AuditDamaged as damage:
+                found.damages.append(damage)
+                return False
+            if log is not None and not log.set_id:
+                return False
+            self._log, self._tier = log, part_of(self._whole, log)
+        return True
+
     def _claim(self, cluster: str) -> None:
         """Claim the store for this cluster. Raise AuditConflict if it belongs to another.
 
@@ -228,12 +248,26 @@ class Shipper:
             if self._cluster == cluster:
                 problem = "has disappeared: the store was unmounted or emptied"
                 raise StoreUnavailable(f"{where} {problem}") from error
+            self._claim_whole()
             put(self._tier, CLUSTER_KEY, data)
         else:
+            if self._log is not None and not self._cluster:
+                self._claim_whole()
             if there != data:
                 problem = f"belongs to another cluster, not to {cluster[:16]}...: use a separate prefix for each cluster"
                 raise AuditConflict(f"{where} {problem}")
         self._cluster = cluster
+
+    def _claim_whole(self) -> None:
+        """Claim the store for this log's set, if it has one. Raise AuditConflict if it is another's."""
+        ours = {} if self._log is None else {SET_KEY: encode_set(self._log)}
+        for key in (SET_KEY, CLUSTER_KEY) if ours else (SET_KEY,):
+            with suppress(FileNotFoundError):
+                if self._whole.read(key) != ours.pop(key, None):
+                    problem = "belongs to another cluster or set: use a separate prefix for each, and a new one after a recovery"
+                    raise AuditConflict(f"{self._whole.url}{key} {problem}")
+        for key, data in ours.items():
+            put(self._whole, key, data)
 
     def _list_manifests(self) -> None:
         keys = (listed.key for listed in self._tier.list(MANIFESTS))

@@ -7,10 +7,18 @@ from typing import Any
 import click
 
 from raftlock.audit.stores.put_options import PutOptions
+from raftlock.audit.stores.shard_store import part_of
 from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
-from raftlock.cli.audit.sources.store import cluster_of, open_archive, put_options, tier_options
+from raftlock.cli.audit.sources.store import (
+    cluster_of,
+    generation_option,
+    open_archive,
+    put_options,
+    tier_options,
+)
 from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
 from raftlock.cli.params import Text, json_option
+from raftlock.cli.shards.option import shard_option, the_one
 from raftlock.client.owners import default_owner
 
 
@@ -31,6 +39,8 @@ class Indexes(click.ParamType[tuple[int, int]]):
 @click.command(name="give-up")
 @click.argument("indexes", type=Indexes(), metavar="FIRST-LAST")
 @tier_options("--to")
+@shard_option("The shard that lost the records. Required on a set of shards.")
+@generation_option
 @put_options
 @click.option(
     "--reason", type=Text(), required=True, help="Why the records are lost. Stored permanently."
@@ -41,6 +51,8 @@ def give_up_command(
     url: str,
     endpoint: str | None,
     region: str | None,
+    shard: int | None,
+    generation: int | None,
     reason: str,
     put: PutOptions,
     as_json: bool,
@@ -67,7 +79,13 @@ def give_up_command(
     """
     if not reason.strip():
         raise click.BadParameter("must not be empty", param_hint="'--reason'")
-    tier = open_archive(url, endpoint, region, put)
+    shipments = open_archive(url, endpoint, region, put)
+    logs = shipments.select(the_one(shard, shipments.shard_count), generation)
+    if not logs:
+        fail(f"{url} has no records of that shard and generation")
+    if len(logs) > 1:
+        raise click.UsageError(f"shard {shard} was replaced: choose a log with --generation")
+    tier = part_of(shipments.tier, logs[0])
     from raftlock.audit.segments.format import AuditDamaged
     from raftlock.audit.shipping.lost_ranges import Gap, NotMissing, give_up
 

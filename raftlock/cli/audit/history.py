@@ -1,12 +1,13 @@
 """`raftlock history`: the grants and waits of one lock."""
 
+from collections.abc import Iterator
 from dataclasses import asdict, replace
 from datetime import datetime
 from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import Cost, RowFilter
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.key_history import DELETED, REVOKED, KeyLife, key_lives
 from raftlock.audit.query.lock_history import (
     CANCELLED,
@@ -29,7 +30,8 @@ from raftlock.audit.query.lock_history import (
     milliseconds,
 )
 from raftlock.cli.audit.output.escaping import json_text
-from raftlock.cli.audit.sources.options import open_sources, reading, source_options
+from raftlock.cli.audit.sources.logs import Logs
+from raftlock.cli.audit.sources.options import KEYS_SHARD, open_logs, source_options
 from raftlock.cli.output import EXIT_NOT_HELD, counted, printable, warn
 from raftlock.cli.params import Text
 from raftlock.cli.times import describe_span, shown, span, times_options
@@ -91,7 +93,8 @@ def history(
     grant, in the order in which they ended. Reads the audit log from the
     nodes (--endpoints), a data directory (--data) or an object store
     (--from). "Still holds" and "still waiting" are as of the last record
-    read; `raftlock get` shows the current holders.
+    read; `raftlock get` shows the current holders. On a set, only the name's
+    own shard is read.
 
     \b
     Examples:
@@ -110,11 +113,9 @@ def history(
     began, ended = span(since, until)
     named = RowFilter(prefix=resource) if of_keys else RowFilter(resource=resource)
     question = replace(named, since=began, until=ended)
-    sources = open_sources(flags)
-    cost, count = Cost(), 0
-    with reading(f"reading the history of {resource!r}", cost) as update_progress:
-        rows = sources.rows(question, cost)
-        for episode in key_lives(resource, rows) if of_keys else LockHistory().tell(rows):
+    logs, count = open_logs(flags, question, KEYS_SHARD if of_keys else None), 0
+    with logs.reading(f"reading the history of {resource!r}") as update_progress:
+        for episode in _episodes(logs, resource, of_keys=of_keys):
             update_progress()
             if form == "json":
                 head = "[\n" if not count else ",\n"
@@ -122,16 +123,16 @@ def history(
             else:
                 click.echo(in_words(episode))
             count += 1
-        beginning = sources.beginning(question, cost)
     if form == "json":
         click.echo("\n]" if count else "[]")
-    sources.warn_missing(cost, beginning)
+    logs.warn_missing()
     if not count:
-        if beginning is None:
+        is_cut = bool(logs.replaced) or any(part.beginning for part in logs.parts)
+        if not is_cut:
             message = f"no records of {resource!r}{describe_span(began, ended)}"
         else:
             message = f"no retained records of {resource!r}{describe_span(began, ended)}"
-        if beginning is not None and sources.tier is None:
+        if is_cut and flags["url"] is None:
             message += "; if older ones were shipped, add --from"
         elif began is not None:
             # A lock can be held for hours without producing a record.
@@ -140,10 +141,20 @@ def history(
             )
         if not of_keys and began is None:
             message += "; for a lock of an etcd client, add --etcd"
-        if not sources.nodes:
+        if not any(part.nodes for part in logs.parts):
             message += "; to include records that are not shipped yet, add --endpoints"
         warn(message)
         click.get_current_context().exit(EXIT_NOT_HELD)
+
+
+def _episodes(logs: Logs, name: str, *, of_keys: bool) -> Iterator[Episode | KeyLife]:
+    """Yield the episodes of each cluster that has been the name's shard. None continues in the next."""
+    for part in logs.parts:
+        rows = part.rows(logs.question)
+        for episode in key_lives(name, rows) if of_keys else LockHistory().tell(rows):
+            if episode.end == OPEN and part is not logs.parts[-1]:
+                episode.end = UNKNOWN
+            yield episode
 
 
 def to_json(episode: Episode | KeyLife) -> dict[str, object]:

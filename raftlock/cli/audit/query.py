@@ -5,17 +5,20 @@ from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import Cost, RowFilter
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.cli.audit.output.formats import FORMATS, format_options, write_all, writing
+from raftlock.cli.audit.sources.logs import Logs
 from raftlock.cli.audit.sources.nodes import operation_option
-from raftlock.cli.audit.sources.options import open_sources, reading, source_options
+from raftlock.cli.audit.sources.options import KEYS_SHARD, only_shard, open_logs, source_options
+from raftlock.cli.output import warn
 from raftlock.cli.params import Integer, Text, UserPath
 from raftlock.cli.times import span, times_options
 
 
 @click.command()
 @source_options
+@only_shard
 @click.option("--resource", type=Text(), help="Only records of this resource.")
 @click.option("--prefix", type=Text(), help="Only resources with this prefix.")
 @click.option("--owner", type=Text(), help="Only records with this owner.")
@@ -32,6 +35,7 @@ from raftlock.cli.times import span, times_options
 @click.option("--limit", type=Integer(1), help="Print at most this many records.")
 @click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
 def query(
+    shard: int | None,
     since: str | None,
     until: str | None,
     form: str,
@@ -47,6 +51,9 @@ def query(
     that are not shipped yet; each record is printed once. Warns on stderr if
     records are missing, or if the query reaches back past the oldest record.
 
+    On a set, the shards' records are merged by time and name their shard.
+    With --resource, only that lock's shard is read.
+
     The json format is one array, and jsonl is one object per line. Both omit
     empty fields.
 
@@ -61,26 +68,29 @@ def query(
       0   success, even if nothing matches
       1   records are damaged, or access was denied
       2   invalid usage
-      69  the object store or all nodes are unreachable
+      69  the object store or all nodes (of any one shard) are unreachable
     """
     began, ended = span(since, until)
-    sources = open_sources(flags)
-    question = RowFilter(**flags, since=began, until=ended)
-    spent = Cost()
-    with reading("querying", spent) as update_progress:
-        # Validate the query before the output's header is printed.
-        found = sources.rows(question, spent)
-        with writing(form, out) as output:
-            write_all(found, output, limit=limit, update_progress=update_progress)
-        beginning = sources.beginning(question, spent)
-    sources.warn_missing(spent, beginning)
+    filters = {name: flags[name] for name in ("resource", "prefix", "owner", "token", "operation")}
+    question = RowFilter(**filters, since=began, until=ended)
+    logs = open_logs(flags, question, shard)
+    with (
+        logs.reading("querying") as update_progress,
+        writing(form, out, sharded=logs.is_sharded) as output,
+    ):
+        count = write_all(logs.rows(), output, limit=limit, update_progress=update_progress)
+    logs.warn_missing()
+    read = {part.log.shard for part in logs.parts if part.log}
+    if not count and shard is None and read and KEYS_SHARD not in {*read, *logs.absent}:
+        warn(f"no record matches on shard {min(read)}; for an etcd key, add --shard {KEYS_SHARD}")
     if cost:
-        click.echo(cost_text(spent), err=True)
+        click.echo(cost_text(logs), err=True)
 
 
-def cost_text(spent: Cost) -> str:
+def cost_text(logs: Logs) -> str:
     """Format a query's statistics for --cost."""
-    opened = f"{spent.objects_opened} of {spent.objects} objects opened"
-    groups = f"{spent.groups_read} of {spent.groups} row groups read"
-    asked = f"{spent.read_size} of {spent.size} bytes in {spent.requests} requests"
-    return f"{opened}; {groups}; {asked}; {spent.records} entries read from nodes"
+    total = logs.total
+    opened = f"{total('objects_opened')} of {total('objects')} objects opened"
+    groups = f"{total('groups_read')} of {total('groups')} row groups read"
+    asked = f"{total('read_size')} of {total('size')} bytes in {total('requests')} requests"
+    return f"{opened}; {groups}; {asked}; {total('records')} entries read from nodes"

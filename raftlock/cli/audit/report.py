@@ -8,12 +8,13 @@ from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import Cost, RowFilter
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.report import Tally
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.report_page import page
 from raftlock.cli.audit.output.report_text import Cell, in_words, outcome
-from raftlock.cli.audit.sources.options import beginning_text, open_sources, reading, source_options
+from raftlock.cli.audit.sources.logs import Logs, about
+from raftlock.cli.audit.sources.options import only_shard, open_logs, source_options
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Integer, Text, UserPath, json_option
 from raftlock.cli.times import describe_span, shown, span, times_options
@@ -23,6 +24,7 @@ BATCH_ROWS = 256
 
 @click.command()
 @source_options
+@only_shard
 @times_options
 @click.option("--prefix", type=Text(), help="Only resources with this prefix.")
 @click.option(
@@ -39,6 +41,7 @@ BATCH_ROWS = 256
 )
 @json_option
 def report(
+    shard: int | None,
     since: str | None,
     until: str | None,
     prefix: str | None,
@@ -64,39 +67,56 @@ def report(
       0   success
       1   records are damaged, or access was denied
       2   invalid usage
-      69  the object store or all nodes are unreachable
+      69  the object store or all nodes (of any one shard) are unreachable
     """
     began, ended = span(since, until)
     question = RowFilter(prefix=prefix, since=began, until=ended)
-    sources, cost, tally = open_sources(flags), Cost(), Tally()
-    with reading("summarizing", cost) as update_progress:
-        for rows in batched(sources.rows(question, cost), BATCH_ROWS, strict=False):
+    logs, tally = open_logs(flags, question, shard), Tally()
+    with logs.reading("summarizing") as update_progress:
+        for rows in batched(logs.rows(), BATCH_ROWS, strict=False):
             tally.add(rows)
             update_progress()
-        beginning = sources.beginning(question, cost)
     tally.finish()
-    has_result = bool(tally.rows) or not sources.silent
+    has_result = bool(tally.rows) or not logs.silent
     if html is not None and has_result:
         # If no node responded, an empty page must not replace the previous one.
         text = page(
             tally,
-            source=sources.description,
+            source=logs.description + ("" if shard is None else f", shard {shard}"),
             top=top,
             prefix=prefix or "",
-            missing=cost.missing,
-            begins=beginning_text(beginning) if beginning else "",
+            warnings=[
+                *(about(log, "no node answered") for log, _ in logs.silent if log),
+                *logs.warnings(),
+            ],
         )
         try:
             with whole_file(html) as file:
                 file.write(text.encode())
         except OSError as error:
             fail(f"--html: {html}: {error.strerror or error}")
-    missing = [{"first": first, "last": last or None} for first, last in cost.missing]
-    begins = beginning and {"index": beginning.entry_index, "time": shown(beginning.time)}
     if as_json or has_result:
         text = as_text(tally, top, asked=describe_span(began, ended))
-        emit(as_json, {**to_json(tally, top), "missing": missing, "begins": begins}, text)
-    sources.warn_missing(cost, beginning)
+        emit(as_json, {**to_json(tally, top), **_coverage(logs, tally)}, text)
+    logs.warn_missing()
+
+
+def _coverage(logs: Logs, tally: Tally) -> dict[str, Any]:
+    """Return the JSON form of what the report lacks. On a set, `begins` is given for each shard."""
+    missing: list[dict[str, Any]] = []
+    begins: dict[int, dict[str, Any] | None] = {}
+    for part in logs.parts:
+        where = {} if part.log is None else part.log.columns
+        missing += [{**where, "first": a, "last": b or None} for a, b in part.cost.missing]
+        first = part.beginning
+        at = None if first is None else {"index": first.entry_index, "time": shown(first.time)}
+        begins.setdefault(where.get("shard", 0), at)
+    if not logs.is_sharded:
+        return {"missing": missing, "begins": begins[0]}
+    unread = sorted({*logs.absent, *(log.shard for log, _ in logs.silent if log)})
+    missing += [{"shard": number, "first": 1, "last": None} for number in unread]
+    shards = [{"shard": n, "records": tally.shards[n], "begins": at} for n, at in begins.items()]
+    return {"missing": missing, "shards": shards}
 
 
 def to_json(tally: Tally, top: int) -> dict[str, Any]:
@@ -137,6 +157,10 @@ def as_text(tally: Tally, top: int, asked: str = "") -> str:
     lines = [f"{tally.rows:,} records, {tally.first} to {tally.last}"]
     if tally.uses.cut:
         lines.append("too many distinct locks to track: per-lock counts may be too low")
+    if tally.shards:
+        lines += _table(
+            "shards", ("records",), [(f"shard {n}", c) for n, c in sorted(tally.shards.items())]
+        )
     hot = [
         (name, use.granted, use.refused, use.queued, use.expired, use.held_ms, use.held_max_ms)
         for name, use in tally.uses.top(top)

@@ -26,12 +26,8 @@ from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
 from raftlock.cli.audit.output.formats import format_options, writing
 from raftlock.cli.audit.query import cost_text
-from raftlock.cli.audit.sources.options import (
-    Sources,
-    open_sources,
-    reading,
-    source_options,
-)
+from raftlock.cli.audit.sources.logs import Logs, Sources
+from raftlock.cli.audit.sources.options import only_shard, open_logs, source_options
 from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock.cli.times import span, times_options
@@ -43,12 +39,14 @@ VIEW = "records"
 @click.command(name="sql")
 @click.argument("statement")
 @source_options
+@only_shard
 @times_options
 @format_options("table", "json", "jsonl", "csv", default="table")
 @click.option("--json", "form", flag_value="json", help="The same as --format json.")
 @click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
 def sql(
     statement: str,
+    shard: int | None,
     since: str | None,
     until: str | None,
     form: str,
@@ -60,7 +58,8 @@ def sql(
     The table `records` holds the records from the nodes (--endpoints), a data
     directory (--data) or an object store (--from). `describe records` lists
     its columns; other fields are JSON in `detail`. Use --since and --until to
-    skip whole files.
+    skip whole files. On a set, it also has the columns `shard` and
+    `generation`; an index, session or token is unique only together with them.
 
     \b
     Examples:
@@ -74,25 +73,24 @@ def sql(
       0   success
       1   the statement failed, records are damaged, or access was denied
       2   invalid usage, or DuckDB is not installed
-      69  the object store or all nodes are unreachable
+      69  the object store or all nodes (of any one shard) are unreachable
     """
     if find_spec("duckdb") is None:
         fail("this command needs duckdb: pip install 'raftlock[sql]'", EXIT_USAGE)
     need_extra()
     began, ended = span(since, until)
     question = RowFilter(since=began, until=ended)
-    sources, spent = open_sources(flags), Cost()
+    logs = open_logs(flags, question, shard)
     with ExitStack() as stack:
-        update_progress = stack.enter_context(reading("querying", spent))
-        engine = start(sources, question, spent, stack, update_progress)
+        update_progress = stack.enter_context(logs.reading("querying"))
+        engine = start(logs, stack, update_progress)
         result = _run(engine, statement)
         if result.description is not None:
             names = _unique_names(column[0] for column in result.description)
             _print(form, names, _tuples(engine, result))
-        beginning = sources.beginning(question, spent)
-    sources.warn_missing(spent, beginning)
+    logs.warn_missing()
     if cost:
-        click.echo(cost_text(spent), err=True)
+        click.echo(cost_text(logs), err=True)
 
 
 class Engine:
@@ -137,42 +135,51 @@ class Engine:
         self.readers.leave(error)
 
 
-def start(
+def start(logs: Logs, stack: ExitStack, update_progress: Callable[[], None]) -> Engine:
+    """Return an engine with the view `records`."""
+    engine = stack.enter_context(Engine())
+    engine.connection.execute("SET TimeZone = 'UTC'")
+    selects = []
+    for part in logs.parts:
+        columns = {} if part.log is None else part.log.columns
+        suffix = "".join(f"_{value}" for value in columns.values())
+        extra = "".join(f', {value} AS "{name}"' for name, value in columns.items())
+        for name, dataset in _datasets(engine, part, logs.question, stack, update_progress):
+            engine.connection.register(name + suffix, dataset)
+            selects.append(f"SELECT *{extra} FROM {name}{suffix}")
+    if not selects:
+        logs.warn_missing()
+    # Objects are pruned by the hour, so the first and last may have rows outside the range.
+    engine.connection.execute(
+        f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({' UNION ALL '.join(selects)}) WHERE {_times(logs.question)}"
+    )
+    return engine
+
+
+def _datasets(
+    engine: Engine,
     sources: Sources,
     question: RowFilter,
-    cost: Cost,
     stack: ExitStack,
     update_progress: Callable[[], None],
-) -> Engine:
-    """Return an engine with the view `records`."""
+) -> Iterator[tuple[str, Any]]:
+    """Yield one log's shipped records and those on its nodes, each with a name."""
     from raftlock.audit.query.dataset import dataset_of, dataset_of_file
     from raftlock.audit.query.parquet_scan import ShippedRecords
 
-    engine = stack.enter_context(Engine())
-    connection, readers = engine.connection, engine.readers
-    connection.execute("SET TimeZone = 'UTC'")
-    parts = []
     archive = None
     if sources.tier is not None:
         archive = ShippedRecords(sources.tier, question, Cost())
-        connection.register("shipped", dataset_of(sources.tier, archive, cost, readers))
-        parts.append("shipped")
+        yield "shipped", dataset_of(sources.tier, archive, sources.cost, engine.readers)
     if sources.nodes:
         folder = stack.enter_context(TemporaryDirectory(prefix="raftlock-audit-"))
         file = Path(folder) / "nodes.parquet"
         with writing("parquet", file) as output:
             unread = None if archive is None else RangesOnly(archive)
-            for row in sources.rows_with(unread, question, cost):
+            for row in sources.rows_with(unread, question):
                 output.write(row)
                 update_progress()
-        connection.register("nodes", dataset_of_file(file, readers))
-        parts.append("nodes")
-    union = " UNION ALL ".join(f"SELECT * FROM {part}" for part in parts)
-    # Objects are pruned by the hour, so the first and last may have rows outside the range.
-    connection.execute(
-        f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({union}) WHERE {_times(question)}"
-    )
-    return engine
+        yield "nodes", dataset_of_file(file, engine.readers)
 
 
 def _times(question: RowFilter) -> str:

@@ -1,16 +1,20 @@
 """`raftlock audit thaw`: requests restores of archived objects."""
 
+from collections.abc import Iterator
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 import click
 
 from raftlock.audit.query.filter import Cost, RowFilter
+from raftlock.audit.stores.manifest import Shipped
+from raftlock.audit.stores.shard_store import full_key, part_of
 from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.store import open_archive, parse_bucket, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail
 from raftlock.cli.params import Integer, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.shards.option import shard_option
 from raftlock.cli.times import span, times_options
 
 if TYPE_CHECKING:
@@ -19,6 +23,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @tier_options("--from")
+@shard_option("Restore only the records of this shard.")
 @times_options
 @click.option(
     "--days",
@@ -45,6 +50,7 @@ def thaw(
     url: str,
     endpoint: str | None,
     region: str | None,
+    shard: int | None,
     since: str | None,
     until: str | None,
     days: int,
@@ -74,12 +80,18 @@ def thaw(
     place = parse_bucket(url)
     began, ended = span(since, until)
     question = RowFilter(since=began, until=ended)
-    tier = open_archive(url, endpoint, region)
+    shipments = open_archive(url, endpoint, region)
+    parts = [part_of(shipments.tier, log) for log in shipments.select(shard)]
     from raftlock.audit.query.parquet_scan import ShippedRecords
     from raftlock.audit.stores import restore as thawing
     from raftlock.audit.stores.s3 import connect
 
-    records = ShippedRecords(tier, question, Cost())
+    def objects() -> Iterator[Shipped]:
+        for part in parts:
+            records = ShippedRecords(part, question, Cost())
+            for one in filter(records.hour_fits, records.objects()):
+                yield one._replace(key=full_key(part, one.key))
+
     try:
         with Progress("checking objects") as progress:
 
@@ -90,7 +102,7 @@ def thaw(
                 connect(endpoint=endpoint, region=region),
                 place.bucket,
                 place.prefix,
-                filter(records.hour_fits, records.objects()),
+                objects(),
                 days=days,
                 speed=speed,
                 ask=should_apply,

@@ -10,6 +10,7 @@ import random
 import socket
 import ssl
 import time
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -25,6 +26,7 @@ from raftlock.transport.blocking import addresses_of, connect
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
+from raftlock_wire.shards import ShardMap, shard_map
 from raftlock_wire.status import Status
 
 _RETRY = frozenset({int(Status.NO_QUORUM), int(Status.OVERLOADED), int(Status.UNKNOWN)})
@@ -55,6 +57,7 @@ class NodePages:
         self._socket: socket.socket | None = None
         self._reconnect_at = math.inf
         """When the connection has used up half of what its token had left."""
+        self._shard_map: ShardMap | None = None
         self._next_id = 2
         self._sent: tuple[Any, ...] = (0, 0)
         """The last request on this connection, until its answer is awaited."""
@@ -64,6 +67,12 @@ class NodePages:
         sock, self._socket, self._sent = self._socket, None, (0, 0)
         if sock is not None:
             sock.close()
+
+    def shard_map(self) -> ShardMap | None:
+        """Connect if need be, and return the node's set, or None if it is unsharded. Raise as `page` does."""
+        with self._closing_on_error():
+            self._socket = self._socket or self._connected(time.monotonic() + self._timeout_s)
+        return self._shard_map
 
     def page(
         self,
@@ -83,7 +92,7 @@ class NodePages:
         backoff_s = BACKOFF_MIN_US / 1e6
         if time.monotonic() >= self._reconnect_at:
             self.close()
-        try:
+        with self._closing_on_error():
             while True:
                 if self._sent != build(self._sent[1]):
                     self._send(build(self._next_id), until)
@@ -100,6 +109,11 @@ class NodePages:
                 # Jitter keeps clients that were refused together from retrying together.
                 time.sleep(backoff_s * (0.5 + random.random()))
                 backoff_s = min(2 * backoff_s, BACKOFF_MAX_US / 1e6)
+
+    @contextlib.contextmanager
+    def _closing_on_error(self) -> Iterator[None]:
+        try:
+            yield
         except (OSError, BadFrame, Unavailable) as error:
             self.close()
             raise Unavailable(f"{self.address}: {error}") from error
@@ -141,6 +155,7 @@ class NodePages:
         self._socket.sendall(framed([hello]))
         check_hello(answer := self._answer(hello[1], until))
         self._reconnect_at = time.monotonic() + lifetime_s(answer) / 2
+        self._shard_map = shard_map(answer)
         return self._socket
 
     def _answer(self, request_id: int, until: float) -> tuple[Any, ...]:

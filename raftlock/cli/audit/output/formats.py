@@ -2,14 +2,16 @@
 
 import io
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
 import click
 
 from raftlock.audit.query.rows import Row
+from raftlock.audit.shards import COLUMNS
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text
 from raftlock.cli.audit.sources.store import need_extra
@@ -64,7 +66,7 @@ class Array:
 class Table:
     """An aligned table. Widths are fixed, so that rows can be printed as they arrive."""
 
-    WIDTHS = (
+    WIDTHS: tuple[tuple[str, int], ...] = (
         ("time", 27),
         ("operation", 14),
         ("status", max(map(len, Status.__members__))),
@@ -74,7 +76,7 @@ class Table:
     )
     NOTES = (
         "node", "members", "version", "settings", "reason", "count", "renewals", "when", "held_by", "place", "problem",
-        "repeated", "principal", "address",
+        "repeated", "principal", "address", "generation",
     )  # fmt: skip
 
     def __init__(self, file: BinaryIO) -> None:
@@ -103,6 +105,12 @@ class Table:
 
     def end(self) -> None:
         """Write nothing: this format has no trailer."""
+
+
+class TableOfSet(Table):
+    """A table whose rows name their shard."""
+
+    WIDTHS = (Table.WIDTHS[0], ("shard", 5), *Table.WIDTHS[1:])
 
 
 def _note(name: str, value: Any) -> str:
@@ -160,10 +168,22 @@ class Csv:
         """Write nothing: this format has no trailer."""
 
 
-class Parquet:
-    """Parquet with the schema of shipped objects, in log order."""
+class CsvOfSet(Csv):
+    """CSV whose rows begin with their shard."""
 
     def __init__(self, file: BinaryIO) -> None:
+        file.write("".join(f"{name}," for name in COLUMNS).encode())
+        super().__init__(file)
+
+    def write(self, row: Row) -> None:
+        self._file.write("".join(f"{row.pop(name)}," for name in COLUMNS).encode())
+        super().write(row)
+
+
+class Parquet:
+    """Parquet with the schema of shipped objects, in log order, and the `extra` integer columns."""
+
+    def __init__(self, file: BinaryIO, extra: Sequence[str] = ()) -> None:
         need_extra()
         import pyarrow as pa
         import pyarrow.parquet as pq
@@ -171,8 +191,10 @@ class Parquet:
         from raftlock.audit.query.schema import BATCH_ROWS, SCHEMA, batch_of
 
         self._batch_of, self._batch_rows = batch_of, BATCH_ROWS
+        self._extra = [pa.field(name, pa.int32(), nullable=False) for name in extra]
+        schema = pa.schema([*SCHEMA, *self._extra])
         # The caller closes the underlying file.
-        self._writer = pq.ParquetWriter(pa.PythonFile(file, mode="w"), SCHEMA, compression="zstd")
+        self._writer = pq.ParquetWriter(pa.PythonFile(file, mode="w"), schema, compression="zstd")
         self._rows: list[Row] = []
 
     def write(self, row: Row) -> None:
@@ -181,7 +203,13 @@ class Parquet:
             self._flush()
 
     def _flush(self) -> None:
-        self._writer.write_batch(self._batch_of(self._rows))
+        import pyarrow as pa
+
+        columns = [[row.pop(field.name) for row in self._rows] for field in self._extra]
+        batch = self._batch_of(self._rows)
+        for field, values in zip(self._extra, columns, strict=True):
+            batch = batch.append_column(field, pa.array(values, field.type))
+        self._writer.write_batch(batch)
         self._rows = []
 
     def end(self) -> None:
@@ -194,9 +222,16 @@ class Parquet:
         self._writer.is_open = False
 
 
-_MAKE: dict[str, Callable[[BinaryIO], Output]] = {
+type _Makers = dict[str, Callable[[BinaryIO], Output]]
+_MAKE: _Makers = {
     "table": Table, "json": Array, "jsonl": Lines, "csv": Csv, "parquet": Parquet,
 }  # fmt: skip
+_MAKE_FOR_SET: _Makers = {
+    **_MAKE,
+    "table": TableOfSet,
+    "csv": CsvOfSet,
+    "parquet": partial(Parquet, extra=COLUMNS),
+}
 
 
 def format_options(*forms: str, default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -212,19 +247,20 @@ def format_options(*forms: str, default: str) -> Callable[[Callable[..., Any]], 
 
 
 @contextmanager
-def writing(form: str, out: Path | None) -> Iterator[Output]:
+def writing(form: str, out: Path | None, *, sharded: bool = False) -> Iterator[Output]:
     """Yield a writer to `out` or stdout. On failure, no partial file is left behind."""
+    make = (_MAKE_FOR_SET if sharded else _MAKE)[form]
     if out is None:
         if form == "parquet" and sys.stdout.isatty():
             fail("cannot write Parquet to a terminal: use --out FILE", EXIT_USAGE)
-        output = _MAKE[form](_buffered_stdout())
+        output = make(_buffered_stdout())
         yield output
         output.end()
         sys.stdout.buffer.flush()
         return
     try:
         with whole_file(out) as file:
-            output = _MAKE[form](file)
+            output = make(file)
             try:
                 yield output
                 output.end()
@@ -252,8 +288,9 @@ def said(row: Row) -> Row:
 
 def write_all(
     rows: Iterable[Row], output: Output, *, limit: int | None, update_progress: Callable[[], None]
-) -> None:
-    """Write the rows, at most `limit` of them."""
+) -> int:
+    """Write the rows, at most `limit` of them, and return their number."""
+    count = 0
     for count, row in enumerate(rows, 1):
         output.write(row)
         if count <= AT_ONCE or not count % PROGRESS_EVERY:
@@ -261,4 +298,5 @@ def write_all(
         if count <= AT_ONCE:
             sys.stdout.buffer.flush()
         if count == limit:
-            return
+            break
+    return count

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from raftlock.audit.query.report import SERIES, Tally
-from raftlock.audit.segments.reader import missing_text
 from raftlock.cli.audit.output.report_plots import histogram, time_plot
 from raftlock.cli.audit.output.report_text import Cell, in_words, outcome
 from raftlock.cli.output import printable
@@ -34,23 +33,20 @@ def page(
     source: str,
     top: int,
     prefix: str = "",
-    missing: Sequence[tuple[int, int]] = (),
-    begins: str = "",
+    warnings: Sequence[str] = (),
 ) -> str:
     """Return the page, with tables of `top` rows.
 
-    `prefix` is the query's resource prefix. `begins` is the warning, if any, that the records start
-    later than requested.
+    `prefix` is the query's resource prefix. `warnings` say which records are missing.
     """
     counts = sum(tally.timeline.bins, Counter[str]())
-    warnings = [missing_text(first, last) for first, last in missing]
     template = template_environment("raftlock.cli.audit.output").get_template("report.html")
     return template.render(
         span=_span(tally),
         records=tally.rows,
         source=printable(source),
         prefix=printable(prefix),
-        warnings=[begins, *warnings] if begins else warnings,
+        warnings=[*map(printable, warnings)],
         names_forgotten=tally.uses.cut,
         tiles={name: counts[name] for name in SERIES} | {"still held": tally.still_held},
         over_time=time_plot(tally.timeline),
@@ -85,6 +81,9 @@ def _tables_of_locks(tally: Tally, top: int) -> Iterable[Table]:
     columns = ("lock", "total wait", "longest", "queued", "refused")
     note = "By total time that clients spent waiting."
     yield Table("Contention", columns, contended, note=note)
+    if tally.shards:
+        records = [(f"shard {number}", count) for number, count in sorted(tally.shards.items())]
+        yield Table("Shards", ("shard", "records"), records)
 
 
 def _longest(tally: Tally, top: int) -> Iterable[Table]:

@@ -1,7 +1,7 @@
 """Reads audit records from nodes over the network, with failover and error reporting."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import fields
 from typing import Any
 
@@ -11,13 +11,14 @@ from raftlock.audit.query.beginning import Beginning, beginning_at
 from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.merge import Span
 from raftlock.audit.query.remote import Remote
+from raftlock.audit.shards import ShardLog
 from raftlock.cli.connect import access_key, parse_endpoints
 from raftlock.cli.errors import explain_failure
-from raftlock.cli.output import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
+from raftlock.cli.output import EXIT_USAGE, fail
+from raftlock.cli.shards.survey import Survey, survey
 from raftlock.cli.tls import tls
 from raftlock.client import AuditPage, AuditQuestion, Forbidden, RaftlockError, Unavailable
 from raftlock.client.async_client import fetch_status
-from raftlock.client.net.connection import CONNECT_TIMEOUT_S
 from raftlock.client.net.node_pages import NodePages
 from raftlock.client.records import audit_request
 from raftlock_wire.errors import BadField
@@ -53,10 +54,17 @@ class NodeSource:
             yield from remote.spans(question, after=after, before=before)
             self.lacks = remote.lacks
         except RaftlockError as error:
-            text = str(error)
-            where = self.address
-            self.failure = text if text.startswith(where) else f"{where}: {text}"
-            self.forbids = isinstance(error, Forbidden)
+            self.failed(error)
+
+    def failed(self, error: RaftlockError | str) -> None:
+        """Record why the node cannot be read."""
+        text, where = str(error), self.address
+        self.failure = text if text.startswith(where) else f"{where}: {text}"
+        self.forbids = isinstance(error, Forbidden)
+
+    def is_sharded(self) -> bool:
+        """Return whether the node belongs to a shard, by the hello that reading needs anyway. Raise RaftlockError."""
+        return self._pages.shard_map() is not None
 
     def ask(self, question: RowFilter, index: int, position: int) -> AuditPage:
         """Ask for a page. Raise RaftlockError."""
@@ -74,20 +82,27 @@ class AnyNode:
 
     def ask(self, question: RowFilter, index: int, position: int) -> AuditPage:
         """Ask for a page. If all nodes fail, raise the last error."""
+        return self._of_any(lambda node: node.ask(question, index, position))
+
+    def is_sharded(self) -> bool:
+        """Return whether the nodes belong to a shard. If all fail, raise the last error."""
+        return self._of_any(NodeSource.is_sharded)
+
+    def _of_any[Value](self, call: Callable[[NodeSource], Value]) -> Value:
         left = dict(self._nodes)
         address = self._last
         while True:
             address = address or self._first_up(left)
             node = left.pop(address)
             try:
-                page = node.ask(question, index, position)
+                value = call(node)
             except RaftlockError:
                 if not left:
                     raise
                 address = ""
             else:
                 self._last = address
-                return page
+                return value
 
     def beginning(self) -> Beginning | None:
         """Return the oldest record of the node that answered last."""
@@ -108,20 +123,20 @@ async def first_up(addresses: Sequence[str], timeout_s: float) -> str:
     """Probe all nodes in parallel and return the first to respond. Raise Unavailable."""
     failures: list[str] = []
     for answer in asyncio.as_completed([_probe(address, timeout_s) for address in addresses]):
-        address, failure, _ = await answer
+        address, failure = await answer
         if not failure:
             return address
         failures.append(failure)
     raise Unavailable("; ".join(failures))
 
 
-async def _probe(address: str, timeout_s: float) -> tuple[str, str, str]:
-    """Return a node's address, its error ("" if it responded) and its cluster ID."""
+async def _probe(address: str, timeout_s: float) -> tuple[str, str]:
+    """Return a node's address, and its error or "" if it responded."""
     try:
-        status = await fetch_status(address, timeout=timeout_s, tls=tls())
+        await fetch_status(address, timeout=timeout_s, tls=tls())
     except (OSError, TimeoutError, Unavailable) as error:
-        return address, f"{address}: {explain_failure(error, address, timeout_s)}", ""
-    return address, "", status.cluster_id
+        return address, f"{address}: {explain_failure(error, address, timeout_s)}"
+    return address, ""
 
 
 def beginnings_of(nodes: Iterable[NodeSource], timeout_s: float) -> list[Beginning]:
@@ -141,25 +156,43 @@ def beginnings_of(nodes: Iterable[NodeSource], timeout_s: float) -> list[Beginni
     return list(filter(None, asyncio.run(ask_all())))
 
 
-def probe_nodes(nodes: Sequence[NodeSource], timeout_s: float) -> None:
-    """Probe all nodes in parallel and mark the unresponsive ones, at the cost of one timeout.
+def probe_nodes(
+    nodes: Sequence[NodeSource], timeout_s: float, wanted: Callable[[int], Collection[int]]
+) -> Survey | None:
+    """Mark the unresponsive nodes, at the cost of one timeout. Return their set, or None if unsharded.
 
-    Exit if the nodes belong to different clusters, whose records must not be merged.
+    Exit if the nodes belong to different clusters or sets, whose records must not be merged.
     """
-    # Keep this short, because it delays the first record.
-    timeout_s = min(timeout_s, CONNECT_TIMEOUT_S)
+    if len(nodes) == 1:
+        try:
+            if not nodes[0].is_sharded():
+                return None
+        except RaftlockError as error:
+            nodes[0].failed(error)
+            return None
+    found = asyncio.run(survey([node.address for node in nodes], timeout_s, wanted))
+    found.exit_if_mixed()
+    if found.is_sharded:
+        return found
+    for node in nodes:
+        if isinstance(answer := found.shards[0].answers[node.address], str):
+            node.failed(answer)
+    return None
 
-    async def probe_all() -> list[tuple[str, str, str]]:
-        return await asyncio.gather(*(_probe(node.address, timeout_s) for node in nodes))
 
-    of_clusters: dict[str, str] = {}
-    for node, (address, failure, cluster) in zip(nodes, asyncio.run(probe_all()), strict=True):
-        node.failure = failure
-        if cluster:
-            of_clusters.setdefault(cluster, address)
-    if len(of_clusters) > 1:
-        one, other, *_ = of_clusters.values()
-        fail(f"--endpoints: {one} and {other} belong to different clusters", EXIT_USAGE)
+def nodes_of_shards(
+    found: Survey, numbers: Iterable[int], timeout_s: float
+) -> dict[ShardLog, list[NodeSource]]:
+    """Return the nodes of these shards, with the unresponsive ones marked."""
+    logs = {}
+    for shard in (found.shards[number] for number in numbers):
+        addresses = ",".join(shard.answers)
+        nodes = open_nodes(addresses, timeout_s, shard.cluster_id) if addresses else []
+        for node, answer in zip(nodes, shard.answers.values(), strict=True):
+            if isinstance(answer, str):
+                node.failed(answer)
+        logs[ShardLog(found.set_id, len(found.shards), shard.number, shard.generation)] = nodes
+    return logs
 
 
 def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) -> list[NodeSource]:
@@ -199,18 +232,3 @@ def check_question(question: RowFilter) -> None:
 def to_ask(question: RowFilter) -> AuditQuestion:
     """Convert a filter to the client's type."""
     return AuditQuestion(**{f.name: getattr(question, f.name) for f in fields(AuditQuestion)})
-
-
-def report_node_errors(nodes: Sequence[NodeSource]) -> None:
-    """After the output, warn of nodes that failed, and exit with an error if all did."""
-    failures = [node.failure for node in nodes if node.failure]
-    if nodes and len(failures) == len(nodes):
-        hint = (
-            "check --endpoints, or read a data directory with --data or an object store with --from"
-        )
-        problem = f"could not read records from any node: {'; '.join(failures)}"
-        if all(node.forbids for node in nodes):
-            fail(problem, EXIT_ERROR, answered=True)
-        fail(f"{problem} ({hint})", EXIT_UNAVAILABLE, answered=True)
-    for failure in failures:
-        warn(f"{failure}; using the other nodes")

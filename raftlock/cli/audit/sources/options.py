@@ -1,118 +1,52 @@
-"""The options that choose where records are read from, and the merged source they describe."""
+"""The options that choose where records are read from, and the logs that they describe."""
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 from click.core import ParameterSource
 
 from raftlock.audit import AuditDamaged
-from raftlock.audit.query.beginning import Beginning, beginning_of_directory, beginning_of_tier
-from raftlock.audit.query.filter import Cost, RowFilter
-from raftlock.audit.query.merge import Archive, Disk, NodeRecords, rows
-from raftlock.audit.query.rows import Row
+from raftlock.audit.query import key_rows
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.segments.format import decode_header
-from raftlock.audit.segments.reader import Directory, missing_text
-from raftlock.audit.stores.store import ObjectStore, StoreRefused, StoreUnavailable
-from raftlock.cli.audit.sources.data_dir import find
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.shards import ShardLog
+from raftlock.audit.stores.shard_store import part_of
+from raftlock.cli.audit.sources.data_dir import find_all
+from raftlock.cli.audit.sources.logs import Logs, Sources
 from raftlock.cli.audit.sources.nodes import (
     NodeSource,
-    beginnings_of,
     check_question,
+    nodes_of_shards,
     open_nodes,
     probe_nodes,
-    report_node_errors,
 )
-from raftlock.cli.audit.sources.store import cluster_of, open_archive
+from raftlock.cli.audit.sources.store import Shipments, cluster_of, open_archive
 from raftlock.cli.connection_flags import endpoints_option
-from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
+from raftlock.cli.output import EXIT_USAGE, fail
 from raftlock.cli.params import UserPath
-from raftlock.cli.progress import Progress
-from raftlock.cli.times import shown
-from raftlock_wire.errors import BadFrame
+from raftlock.cli.shards.option import chosen, shard_option
+from raftlock_wire.shards import shard_of, shard_of_prefix
+
+KEYS_SHARD = 0
+"""Where the keys of etcd's clients live, whatever their names."""
+
+only_shard = shard_option("Read only this shard.")
 
 
-@dataclass(frozen=True, slots=True)
-class Sources:
-    """The sources that the options name."""
-
-    tier: ObjectStore | None
-    directories: tuple[Directory, ...] = ()
-    asked: tuple[NodeSource, ...] = ()
-    timeout_s: float = 0.0
-    """The timeout for each node."""
-    description: str = ""
-    """A description of the sources, for display."""
-
-    @property
-    def nodes(self) -> list[NodeRecords]:
-        """Return the nodes' records, whether on disk or over the network."""
-        return [*map(Disk, self.directories), *self.asked]
-
-    @property
-    def silent(self) -> bool:
-        """Whether nodes were asked and all of them failed."""
-        return bool(self.asked) and all(node.failure for node in self.asked)
-
-    def rows(self, question: RowFilter, cost: Cost) -> Iterator[Row]:
-        """Yield the matching rows in log order, each once."""
-        archive: Archive | None = None
-        if self.tier is not None:
-            from raftlock.audit.query.parquet_scan import ShippedRecords
-
-            archive = ShippedRecords(self.tier, question, cost)
-        return self.rows_with(archive, question, cost)
-
-    def rows_with(self, archive: Archive | None, question: RowFilter, cost: Cost) -> Iterator[Row]:
-        """Like `rows`, but with the given view of the shipped records."""
-        if self.asked:
-            check_question(question)
-            if len(self.asked) > 1:
-                probe_nodes(self.asked, self.timeout_s)
-        return _exit_on_read_error(rows(question, cost, archive=archive, nodes=self.nodes))
-
-    def beginning(self, question: RowFilter, cost: Cost) -> Beginning | None:
-        """Return the oldest record if the query reaches back past it.
-
-        Call this after reading the rows, inside `reading`.
-        """
-        if cost.first == 1:
-            return None
-        found = [
-            *map(beginning_of_directory, self.directories),
-            *beginnings_of(self.asked, self.timeout_s),
-            None if self.tier is None else beginning_of_tier(self.tier),
-        ]
-        first = min(filter(None, found), default=None)
-        return first if first is not None and first.truncates(question.since) else None
-
-    def warn_missing(self, cost: Cost, beginning: Beginning | None) -> None:
-        """Warn of missing records, so that a partial result does not look complete.
-
-        Exit with an error if all nodes failed.
-        """
-        if beginning is not None:
-            warn(beginning_text(beginning))
-        for first, last in cost.missing:
-            warn(missing_text(first, last))
-        report_node_errors(self.asked)
-
-
-def beginning_text(beginning: Beginning) -> str:
-    """Return the warning that activity before the oldest record is not shown."""
-    when = f"{'from the hour after' if beginning.within else 'from'} {shown(beginning.time)}"
-    return f"the oldest available record is {when} (index {beginning.entry_index}); earlier activity is not shown"
-
-
-def _exit_on_read_error(found: Iterator[Row]) -> Iterator[Row]:
-    """Yield the rows, exiting on a read error, which the caller would blame on its output file."""
-    try:
-        yield from found
-    except OSError as error:
-        fail(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+def shards_for(question: RowFilter, shard: int | None, count: int) -> range:
+    """Return the shards that a query reads: that of --shard, or else those that can have its locks."""
+    if shard is None and question.operation in key_rows.OPERATIONS.values():
+        shard = KEYS_SHARD
+    elif shard is None and question.resource is not None:
+        shard = shard_of(question.resource, count)
+    elif shard is None and question.prefix is not None:
+        shard = shard_of_prefix(question.prefix, count)
+    return chosen(shard, count)
 
 
 def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -141,7 +75,7 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
             envvar="RAFTLOCK_DATA_DIR",
             multiple=True,
             help="Read this data directory instead of asking the nodes (env: RAFTLOCK_DATA_DIR). The node may be running. "
-            "Repeat it to fill one node's gaps from another. For a `raftlock dev` directory, the first node is used.",
+            "Repeat it to fill one node's gaps from another, or for each shard. For a `raftlock dev` directory, the first node of each shard is used.",
         ),
     )
     for option in reversed(add):
@@ -149,39 +83,115 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-def open_sources(flags: dict[str, Any]) -> Sources:
-    """Open the sources that `source_options` named, removing those keys from `flags`.
+def open_logs(flags: dict[str, Any], question: RowFilter, shard: int | None = None) -> Logs:
+    """Open the logs that a query needs, in the sources that `source_options` named.
 
     Nodes are asked unless --data is given. With --from alone they are not, because the default
     addresses may belong to another cluster than the one that shipped.
     """
-    url, endpoint, region = (flags.pop(name) for name in ("url", "endpoint", "region"))
-    data, endpoints, timeout = (flags.pop(name) for name in ("data", "endpoints", "timeout"))
-    tier = None if url is None else open_archive(url, endpoint, region)
+    url, data, endpoints = flags["url"], flags["data"], flags["endpoints"]
+    found, wanted = _Found(), partial(shards_for, question, shard)
+    names = [] if url is None else [url]
+    if url is not None:
+        found.add_store(url, open_archive(url, flags["endpoint"], flags["region"]))
     command_line = ParameterSource.COMMANDLINE
     if _source("url") is command_line and _source("data") is not command_line:
         # Container images set RAFTLOCK_DATA_DIR even if it is empty or belongs to another cluster.
         data = ()
-    disks = offline(bool(data))
-    if tier is not None and not disks and _source("endpoints") is ParameterSource.DEFAULT:
-        return Sources(tier, description=url)
-    cluster_id = None if tier is None else cluster_of(tier)
-    if disks:
-        description = ", ".join([*([url] if url else []), *map(str, data)])
-        directories = tuple(map(find, data))
-        first = url
-        for one in directories:
-            its_cluster = _cluster_id_of(one)
-            if its_cluster not in (None, cluster_id) and cluster_id is not None:
-                fail(f"{one.path} and {first} belong to different clusters", EXIT_USAGE)
-            if its_cluster is not None and cluster_id is None:
-                cluster_id, first = its_cluster, str(one.path)
-        return Sources(tier, directories=directories, description=description)
-    nodes = open_nodes(endpoints, timeout, cluster_id)
-    for node in nodes:
-        click.get_current_context().call_on_close(node.close)
-    description = ", ".join([*([url] if url else []), endpoints])
-    return Sources(tier, asked=tuple(nodes), timeout_s=timeout, description=description)
+    if offline(bool(data)):
+        names += map(str, data)
+        for log, directory in (one for path in data for one in find_all(path).items()):
+            found.part(log, str(directory.path), _cluster_id_of(directory)).directories.append(
+                directory
+            )
+    elif url is None or _source("endpoints") is not ParameterSource.DEFAULT:
+        names.append(endpoints)
+        check_question(question)
+        found.add_nodes(endpoints, flags["timeout"], wanted)
+    return found.logs(question, wanted(found.shard_count), ", ".join(names))
+
+
+class _Found:
+    """Sorts sources by the log that they have, and refuses those that do not belong together."""
+
+    def __init__(self) -> None:
+        self.shard_count = 1
+        self._parts: dict[ShardLog | None, Sources] = {}
+        self._set: tuple[tuple[str, int], str] | None = None
+        """The ID and count of the set, and the source that they were first seen in."""
+        self._clusters: dict[ShardLog | None, tuple[str, str]] = {}
+        """Each log's cluster ID, and the source that it was first seen in."""
+        self._unreached: list[tuple[ShardLog | None, Sequence[NodeSource]]] = []
+
+    def part(self, log: ShardLog | None, source: str, cluster_id: str | None) -> Sources:
+        """Return the sources of a log, to which the caller adds one. Exit if that does not belong here."""
+        self._note_set(("", 1) if log is None else log[:2], source)
+        if cluster_id:
+            known, first = self._clusters[log] = self._cluster_of(log) or (cluster_id, source)
+            if known != cluster_id:
+                _mixed(source, first)
+        return self._parts.setdefault(log, Sources(log))
+
+    def _cluster_of(self, log: ShardLog | None) -> tuple[str, str] | None:
+        tier = self._parts[log].tier if log in self._parts else None
+        if log not in self._clusters and tier is not None and self._set is not None:
+            return cluster_of(tier), self._set[1]
+        return self._clusters.get(log)
+
+    def _note_set(self, its_set: tuple[str, int], source: str) -> None:
+        self._set = known, first = self._set or (its_set, source)
+        if known != its_set:
+            _mixed(source, first)
+        self.shard_count = known[1]
+
+    def add_store(self, url: str, shipments: Shipments) -> None:
+        """Add the logs in a store."""
+        self._note_set((shipments.set_id, shipments.shard_count), url)
+        for log in shipments.logs:
+            self.part(log, url, None).tier = part_of(shipments.tier, log)
+
+    def add_nodes(
+        self, endpoints: str, timeout_s: float, wanted: Callable[[int], Collection[int]]
+    ) -> None:
+        """Add the nodes of --endpoints or, if they belong to a set, those of the wanted shards."""
+        nodes = open_nodes(endpoints, timeout_s, (self._cluster_of(None) or (None,))[0])
+        logs: dict[ShardLog | None, list[NodeSource]] = {None: nodes}
+        found = probe_nodes(nodes, timeout_s, wanted)
+        if found is not None:
+            for node in nodes:
+                node.close()
+            logs = dict(nodes_of_shards(found, wanted(len(found.shards)), timeout_s).items())
+        elif self.shard_count > 1 and all(node.failure for node in nodes):
+            self._unreached.append((None, nodes))
+            return
+        for log, its_nodes in logs.items():
+            cluster_id = found.shards[log.shard].cluster_id if found and log else None
+            part = self.part(log, endpoints, cluster_id)
+            part.asked, part.timeout_s = its_nodes, timeout_s
+            if not its_nodes:
+                self._unreached.append((log, ()))
+            for node in its_nodes:
+                click.get_current_context().call_on_close(node.close)
+
+    def logs(self, question: RowFilter, numbers: range, description: str) -> Logs:
+        """Return the logs of these shards. Exit if there is none."""
+        known = sorted(log for log in self._parts if log is not None and log.shard in numbers)
+        parts = [self._parts[log] for log in known] if self.shard_count > 1 else [self._parts[None]]
+        has = {0 if part.log is None else part.log.shard for part in parts}
+        has_data = any(part.directories for part in self._parts.values())
+        why = "add --data for one of its nodes" if has_data else "it has shipped none yet"
+        absent = {
+            number: f"shard {number} has no records in {description}: {why}"
+            for number in numbers
+            if number not in has
+        }
+        if not parts and not self._unreached:
+            fail("\n".join(absent.values()))
+        return Logs(question, parts, description, self.shard_count, absent, self._unreached)
+
+
+def _mixed(one: str, other: str) -> NoReturn:
+    fail(f"{one} and {other} belong to different clusters", EXIT_USAGE)
 
 
 def offline(has_data: bool) -> bool:
@@ -204,22 +214,3 @@ def _cluster_id_of(directory: Directory) -> str | None:
         with suppress(AuditDamaged, FileNotFoundError):
             return decode_header(directory.head(name), file=name).cluster_id
     return None
-
-
-@contextmanager
-def reading(what: str, cost: Cost) -> Iterator[Callable[[], None]]:
-    """Show progress during a read, and turn the sources' errors into messages and exit codes.
-
-    Yields a function to call for each row, which updates the progress line.
-    """
-    with Progress(what) as progress:
-
-        def update_progress() -> None:
-            progress.detail = f"index {cost.index}, {cost.objects_opened} objects, {cost.records} entries from nodes"
-
-        try:
-            yield update_progress
-        except StoreUnavailable as error:
-            fail(str(error), EXIT_UNAVAILABLE)
-        except (StoreRefused, AuditDamaged, BadFrame) as error:
-            fail(str(error))

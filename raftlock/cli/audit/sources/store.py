@@ -4,13 +4,16 @@ boto3 and pyarrow are imported lazily, so that other commands work without them.
 """
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import wraps
 from importlib.util import find_spec
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
+from raftlock.audit import AuditDamaged
+from raftlock.audit.shards import ShardLog
 from raftlock.audit.stores.manifest import CLUSTER_KEY
 from raftlock.audit.stores.put_options import (
     DEFAULT,
@@ -20,6 +23,7 @@ from raftlock.audit.stores.put_options import (
     BadPutOption,
     PutOptions,
 )
+from raftlock.audit.stores.shard_store import SET_KEY, stored_set
 from raftlock.audit.stores.store import (
     HIDDEN,
     BadStoreLocation,
@@ -30,6 +34,8 @@ from raftlock.audit.stores.store import (
     parse_place,
 )
 from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail
+from raftlock.cli.params import Integer
+from raftlock.cli.shards.option import chosen
 
 _NO_OPTIONS = PutOptions()
 
@@ -150,27 +156,58 @@ def open_store(
         fail(str(error))
 
 
+class Shipments(NamedTuple):
+    """A store, and the logs that have been shipped to it."""
+
+    tier: ObjectStore
+    set_id: str = ""
+    shard_count: int = 1
+    logs: Sequence[ShardLog | None] = (None,)
+
+    def select(self, shard: int | None, generation: int | None = None) -> list[ShardLog | None]:
+        """Return the logs that --shard and --generation select. Raise UsageError."""
+        numbers = chosen(shard, self.shard_count)
+        return [
+            log
+            for log in self.logs
+            if log is None or (log.shard in numbers and generation in (None, log.generation))
+        ]
+
+
+generation_option = click.option(
+    "--generation",
+    type=Integer(0),
+    metavar="G",
+    help="With --shard, choose among the clusters that have been that shard (see `raftlock shards`).",
+)
+
+
 def open_archive(
     url: str, endpoint: str | None, region: str | None, put: PutOptions = _NO_OPTIONS
-) -> ObjectStore:
+) -> Shipments:
     """Open a store that has been shipped to, or exit: a wrong prefix is not an empty audit log."""
     tier = open_store(url, endpoint, region, put)
     try:
-        _check_shipped(tier, url)
+        return _shipments(tier, url)
     except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
     except StoreRefused as error:
         fail(str(error))
-    return tier
+    except AuditDamaged as error:
+        fail(f"{tier.url}{error.file}: {error.problem}")
 
 
-def _check_shipped(tier: ObjectStore, url: str) -> None:
-    try:
+def _shipments(tier: ObjectStore, url: str) -> Shipments:
+    with suppress(FileNotFoundError):
         tier.read(CLUSTER_KEY)
+        return Shipments(tier)
+    try:
+        return Shipments(tier, *stored_set(tier))
     except FileNotFoundError:
-        changes = tier.changes(CLUSTER_KEY)
-        if changes is not None and CLUSTER_KEY in changes.hidden:
-            fail(f"{tier.url}{CLUSTER_KEY}: {HIDDEN}; other objects may be hidden too")
+        for key in (CLUSTER_KEY, SET_KEY):
+            changes = tier.changes(key)
+            if changes is not None and key in changes.hidden:
+                fail(f"{tier.url}{key}: {HIDDEN}; other objects may be hidden too")
         fail(
             f"{url} contains no shipped audit log: check the URL, or wait until a segment is shipped"
         )
@@ -180,6 +217,10 @@ def cluster_of(tier: ObjectStore) -> str:
     """Return the ID of the cluster that a store belongs to."""
     try:
         return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
+    except StoreUnavailable as error:
+        fail(str(error), EXIT_UNAVAILABLE)
+    except (StoreRefused, FileNotFoundError) as error:
+        fail(str(error))
     except ValueError, LookupError, TypeError:
         fail(
             f"{tier.url}{CLUSTER_KEY} has no cluster ID: it is damaged, or was written by another program"

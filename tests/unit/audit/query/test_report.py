@@ -16,6 +16,7 @@ from raftlock.audit.query.lock_history import (
 from raftlock.audit.query.report import BINS_MAX, BoundedTable, LockUsage, Tally, Timeline
 from raftlock.audit.query.rows import rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
+from raftlock.audit.segments.reader import missing_text
 from raftlock.cli.audit.output.report_page import page
 from raftlock.cli.audit.report import as_text, to_json
 from tests.unit.audit.kit import records
@@ -84,7 +85,7 @@ def test_the_page_stands_alone_and_shows_names_as_text() -> None:
     evil = "<script>alert(1)</script>"
     tally.add([{**row, "resource": evil} if "resource" in row else row for row in rows(3)])
 
-    text = page(tally, source="here", top=3, missing=[(3, 4)])
+    text = page(tally, source="here", top=3, warnings=[missing_text(3, 4)])
 
     assert evil not in text
     assert "&lt;script&gt;" in text

@@ -18,7 +18,7 @@ from raftlock.audit.query.parquet_scan import Cost, RowFilter, ShippedRecords
 from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import RECORDS, shipped
 from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
-from raftlock.cli.audit.sources.options import Sources
+from raftlock.cli.audit.sources.logs import Sources
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import files_of_days, node
 
