@@ -15,7 +15,7 @@ from typing import Any
 COMMANDS = (
     *("throughput", "latency", "turnover", "contended", "renew", "expiry", "scale", "soak"),
     *("failover", "compare", "etcd", "against", "primitives", "interfaces"),
-    *("micro", "audit-bytes", "backup", "plot"),
+    *("micro", "audit-bytes", "backup", "shards", "plot"),
     *("overload", "secured"),
 )
 

@@ -13,6 +13,7 @@ import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
@@ -20,6 +21,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from bench.harness.logs import LEADERSHIP_EVENTS, Event, logged
 from bench.harness.process import DIE_WITH_PARENT
 from bench.report.results import BenchError
+from raftlock.cli.commands.cluster.dev.layout import PORTS_PER_SHARD
 
 NODES = 3
 PORTS = tuple(first + node for first in (0, 10, 20, 30) for node in range(NODES))
@@ -45,6 +47,10 @@ class LocalCluster:
     def endpoints(self) -> list[str]:
         """Return the client addresses."""
         return [f"127.0.0.1:{self.base_port + i}" for i in range(NODES)]
+
+    def shard(self, number: int) -> LocalCluster:
+        """Return a shard of the set whose first shard this is."""
+        return LocalCluster(self.base_port + number * PORTS_PER_SHARD, self.folder)
 
     @staticmethod
     def http_address(endpoint: str) -> str:
@@ -78,30 +84,33 @@ def longest_stall_ms(endpoints: list[str]) -> float:
     return round(max(LocalCluster.metrics(endpoint)[STALL] for endpoint in endpoints) * 1e3, 1)
 
 
-def free_base_port() -> int:
+def free_base_port(shards: int = 1) -> int:
     """Return a base port for which all of the cluster's ports are free."""
     # Start at a random offset: another benchmark may be searching at the same time.
     first = random.SystemRandom().randrange(200)
     for number in range(200):
         base = 20_000 + 50 * ((first + number) % 200)
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
-            for offset in PORTS:
+            for shard, offset in product(range(shards), PORTS):
                 sock = stack.enter_context(socket.socket())
-                sock.bind(("127.0.0.1", base + offset))
+                sock.bind(("127.0.0.1", base + shard * PORTS_PER_SHARD + offset))
             return base
     raise OSError("no free ports from 20000 to 30000")
 
 
 @contextlib.contextmanager
-def local_cluster(settings: Mapping[str, str] | None = None) -> Iterator[LocalCluster]:
+def local_cluster(
+    settings: Mapping[str, str] | None = None, *, shards: int = 1
+) -> Iterator[LocalCluster]:
     """Run a cluster. `settings` are environment variables; PYTHON selects the interpreter."""
     python = (settings or {}).get("PYTHON", sys.executable)
-    base = free_base_port()
+    base = free_base_port(shards)
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftlock-bench-"))
         command = [*DIE_WITH_PARENT, python, "-m", "raftlock.cli.main", "dev"]
         command += ["--data", folder, "--base-port", str(base)]
         command += ["--etcd"] if ETCD_GATEWAYS in (settings or {}) else []
+        command += ["--shards", str(shards)] if shards > 1 else []
         variables = {**os.environ, **(settings or {})}
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=variables)
         stack.enter_context(process)

@@ -18,6 +18,8 @@ from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
+STEM = "open:"
+"""How the names begin."""
 PACE_S = 0.001
 """The pacer's tick, which is part of the measured latency. uvloop's timers have a resolution of
 1 ms; a shorter tick would spin on a core that the servers need.
@@ -81,13 +83,19 @@ class OpenConnection(LeanConnection):
     """A connection whose slots alternate between acquire and release when the pacer says so."""
 
     def __init__(
-        self, number: int, slots: int, tally: OpenTally, *, ttl_ms: int = LEASE_TTL_MS
+        self,
+        number: int,
+        slots: int,
+        tally: OpenTally,
+        *,
+        ttl_ms: int = LEASE_TTL_MS,
+        stem: str = STEM,
     ) -> None:
         super().__init__()
         self._ttl_ms = ttl_ms
         self._tally = tally
         run = os.urandom(3).hex()
-        self._names = [f"open:{run}:{number}:{slot}" for slot in range(slots)]
+        self._names = [f"{stem}{run}:{number}:{slot}" for slot in range(slots)]
         self._tokens = [0] * slots
         self._intended = [0.0] * slots
         self._ns = [0] * slots
@@ -239,12 +247,15 @@ async def open_loop(
     enough: Callable[[], bool] = lambda: False,
     meter: AbstractContextManager[None] | None = None,
     ttl_ms: int = LEASE_TTL_MS,
+    stem: str = STEM,
 ) -> None:
     """Run an open loop against a node. `meter` covers the load but not the connection setup.
 
     The last locks are left to expire, unless their TTL is so long that they would pile up.
     """
-    make = partial(OpenConnection, slots=slots_each(rate, connections), tally=tally, ttl_ms=ttl_ms)
+    make = partial(
+        OpenConnection, slots=slots_each(rate, connections), tally=tally, ttl_ms=ttl_ms, stem=stem
+    )
     opened = await open_all(endpoint, make, connections)
     try:
         with meter or nullcontext():

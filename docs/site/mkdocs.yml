@@ -79,6 +79,7 @@ nav:
   - Run a cluster:
       - Operations: operations.md
       - Many clients: clients.md
+      - Shards: shards.md
       - Load balancers: load-balancers.md
       - Backups and recovery: backups.md
       - Kubernetes: kubernetes.md

@@ -88,7 +88,12 @@ class LoneNode:
     """A node that is a majority by itself."""
 
     def __init__(
-        self, path: Path, *, now_us: int = 1_000_000, snapshot_log_size: int = SNAPSHOT_LOG_SIZE
+        self,
+        path: Path,
+        *,
+        now_us: int = 1_000_000,
+        snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
+        **settings: Any,
     ) -> None:
         self.now_us = now_us
         self.path = path
@@ -98,6 +103,7 @@ class LoneNode:
             client_address="192.0.2.1:7401",
             peer_address="192.0.2.1:7411",
             snapshot_log_size=snapshot_log_size,
+            **settings,
         )
         self.store: DataDir = open_store(
             OsDisk(path),

@@ -12,6 +12,7 @@ RULES = (
     *(f"R{i}" for i in range(1, 10)),
     *("T1", "T2"),
     *(f"P{i}" for i in range(1, 9)),
+    *("S1", "S2", "S3"),
     *map(str, (*range(6, 15), 16, 17, 18)),
 )
 """The rules of the contract, and the decisions that live in raft, locks, storage or server's pure modules."""
@@ -21,7 +22,7 @@ def rows() -> dict[str, list[str]]:
     """Return the table: rule to the tests that it names, as file::test."""
     table = {}
     for line in (TESTS / "RULES.md").read_text().splitlines():
-        if match := re.match(r"\| ([LRTP]?\d+) \| (.*) \|$", line):
+        if match := re.match(r"\| ([LRTPS]?\d+) \| (.*) \|$", line):
             table[match[1]] = re.findall(r"`([\w/.]+::\w+)`", match[2])
     return table
 
