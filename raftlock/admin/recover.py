@@ -2,7 +2,7 @@
 
 The new directory starts from the old cluster's state. Its first log entry ends all locks and sessions,
 raises the fencing tokens above every old one (T2), and refuses acquires for as long as an old
-holder may still believe that it holds its lock.
+holder may still believe that it holds its lock. A recovered shard belongs to no set.
 """
 
 import secrets
@@ -11,7 +11,9 @@ from typing import NamedTuple
 
 from raftlock.audit.query.rows import iso
 from raftlock.locks import LockTable, UnknownVersion
+from raftlock.locks.placement import Placement
 from raftlock.locks.queries import ttl_slices
+from raftlock.locks.versions import SHARDS_SINCE
 from raftlock.replica.disk.jobs import load_snapshot
 from raftlock.replica.leader.batcher import alone
 from raftlock.storage import Disk, Recovered, Store, StoreConfig
@@ -38,12 +40,22 @@ class CannotRecover(Exception):
     """The old state cannot be recovered, or not yet. The message says why."""
 
 
+class OldNode(NamedTuple):
+    """Where a member of an old shard was last known to run."""
+
+    shard: int
+    cluster_id: str
+    peer_address: str
+
+
 class Old(NamedTuple):
     """What is known of the old cluster, which may have gone on running long after this state."""
 
     table: LockTable
     longest_ttl_ms: int
     """Of the locks, sessions and leases that it had."""
+    unfinished_wait_us: int
+    """If it was itself recovered, it may still be waiting out leases that are not in its table."""
     term: Term
     """The highest term of any entry or vote."""
     node_id: NodeId
@@ -53,6 +65,10 @@ class Old(NamedTuple):
     audit_full: str
     last_seen: str
     """What `table.wall_us` is the time of, for messages."""
+    shard: int = 0
+    shard_count: int = 1
+    nodes: tuple[OldNode, ...] = ()
+    """The members of the old shards that had these names. An unsharded cluster lists none."""
 
 
 class NewCluster(NamedTuple):
@@ -87,15 +103,30 @@ def read_old(disk: Disk) -> Old:
     last_term = recovered.entries[-1].term if recovered.entries else Term(0)
     listed = decode_membership(members) if members else recovered.first_membership
     known_ms = recovered.logged_renewal_ttl_ms
-    return Old(
+    old = Old(
         table=table,
         longest_ttl_ms=max(chain.from_iterable(ttl_slices(table)), default=0),
+        unfinished_wait_us=max(0, table.refuse_until_us - table.stamp_us),
         term=max(recovered.hard_state.term, last_term),
         node_id=recovered.node_id,
         member=listed.get(identity.node_id) if listed is not None else None,
         logged_renewal_ttl_ms=LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms,
         audit_full=recovered.audit_full,
         last_seen="the last log entry",
+    )
+    placement = table.placement
+    if placement is None:
+        return old
+    # A recovered shard's wait starts when it joins a set, so until then all of it is left.
+    pending_ms = 0 if placement.set_id else placement.wait_ms or 0
+    return old._replace(
+        shard=placement.shard,
+        shard_count=placement.count,
+        unfinished_wait_us=max(old.unfinished_wait_us, pending_ms * 1_000),
+        nodes=tuple(
+            OldNode(placement.shard, recovered.cluster_id or "", member.peer_address)
+            for member in (listed.members if listed is not None else ())
+        ),
     )
 
 
@@ -125,9 +156,7 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
         raise CannotRecover(
             f"it has a lock or session with a TTL of {old.longest_ttl_ms / 1e3:g} s, which is longer than --longest-ttl"
         )
-    # If the old cluster was itself recovered, it may still be waiting out leases that are no longer
-    # in its table.
-    wait_us = max(longest_us, table.refuse_until_us - table.stamp_us)
+    wait_us = max(longest_us, old.unfinished_wait_us)
     if stopped_us is None:
         return wait_us
     if stopped_us < table.wall_us:
@@ -162,8 +191,8 @@ def begin(
 ) -> NewCluster:
     """Write the data directory of a new one-node cluster. Raise StorageError or CannotRecover.
 
-    Acquires are refused for `refuse_us` after the node starts. None accepts the risk that old and
-    new holders overlap.
+    Acquires are refused for `refuse_us` after the node starts, or after its shard joins a set. None
+    accepts the risk that old and new holders overlap.
     """
     table = old.table
     check_clock(old, token_floor=token_floor, wall_us=wall_us)
@@ -177,7 +206,8 @@ def begin(
     term, index = Term(old.term + 1), Index(table.applied_index + 1)
     # Session ids must not repeat either (compare T1). Otherwise a client with an old session that
     # this node never saw would mistake a new session's lock for its own, and release it (R9).
-    table.session_counter = max(table.session_counter, wall_us)
+    table.session_counter = max(table.session_counter + wall_us - table.wall_us, wall_us)
+    _place(table, old, refuse_us or 0)
     _save(store, table, old.term, first.encode())
     # The old cluster, or an earlier recovery from the same state, may have issued tokens since, but
     # fewer than one per microsecond.
@@ -198,6 +228,14 @@ def begin(
     )
     store.close()
     return NewCluster(cluster_id, index, floor)
+
+
+def _place(table: LockTable, old: Old, wait_us: int) -> None:
+    """Make the table that of an unsharded cluster, or of a shard that has yet to join a set."""
+    table.placement = None
+    if old.shard_count > 1:
+        table.set_version(max(table.next_version, SHARDS_SINCE))
+        table.placement = Placement(old.shard, old.shard_count, wait_ms=-(-wait_us // 1_000))
 
 
 def _save(store: Store, table: LockTable, term: Term, members: bytes) -> None:

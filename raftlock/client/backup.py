@@ -1,10 +1,13 @@
-"""Reads a backup from the leader, for `raftlock backup`."""
+"""Reads a backup from each shard's leader, for `raftlock backup`."""
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 from raftlock.client.async_client import AsyncClient
 from raftlock.client.errors import BadRequest, ChangeRefused, RaftlockError, Unavailable
+from raftlock.client.values import Shards
 from raftlock_wire.messages import Op
 
 ATTEMPTS_MAX = 5
@@ -20,6 +23,39 @@ class Contents(NamedTuple):
     values: dict[str, Any]
     settings: dict[str, Any]
     keys: list[tuple[Any, ...]]
+
+
+async def read_shards(client: AsyncClient, on_progress: OnProgress) -> list[Contents]:
+    """Return the state of every shard. Raise RaftlockError, which names those that are missing."""
+    shards = await client.shards()
+    progress: dict[int, tuple[int, int]] = {}
+
+    def add_up(number: int, done: int, total: int) -> None:
+        progress[number] = (done, total)
+        dones, totals = zip(*progress.values(), strict=True)
+        on_progress(sum(dones), sum(totals))
+
+    return await on_shards(
+        shards,
+        range(len(shards.shards)),
+        lambda n: read_backup(client.shard(n), partial(add_up, n)),
+    )
+
+
+async def on_shards[Value](
+    shards: Shards, numbers: Iterable[int], call: Callable[[int], Awaitable[Value]]
+) -> list[Value]:
+    """Call for these shards of a set at once. If several are unavailable, the error names each."""
+    results = await asyncio.gather(*map(call, numbers), return_exceptions=True)
+    errors = [result for result in results if isinstance(result, BaseException)]
+    if errors and all(isinstance(error, Unavailable) for error in errors):
+        whys = [str(error) for error in errors]
+        if len(shards.shards) > 1 and not shards.set_id:
+            whys.insert(0, f"shard {shards.connected} had not joined a set, and its log says why")
+        raise Unavailable("; ".join(whys))
+    if errors:
+        raise errors[0]
+    return [result for result in results if not isinstance(result, BaseException)]
 
 
 async def read_backup(client: AsyncClient, on_progress: OnProgress) -> Contents:

@@ -16,7 +16,9 @@ from raftlock_wire.requests import (
     KeyRequest,
     LeaseRequest,
     List,
+    ReadBackup,
     Request,
+    ShortenRecoveryWait,
     Watch,
 )
 from raftlock_wire.shards import ShardMap, ShardRoute, mixed_keys, shard_of
@@ -25,7 +27,8 @@ NOT_JOINED = "shards"
 JOIN_RETRY_MS = 100
 
 _NAMED = (Acquire, LeaseRequest, AcquireClaims, Get, Describe)
-_ABOUT_THE_TABLE = (*_NAMED, List, Watch, KeyRequest)
+# Joining starts the wait after a recovery again, so shortening it earlier would have no effect.
+_ABOUT_THE_TABLE = (*_NAMED, List, Watch, KeyRequest, ReadBackup, ShortenRecoveryWait)
 
 
 def placement_of(table: LockTable, configured: Placement | None) -> Placement | None:

@@ -154,7 +154,7 @@ def test_the_restore_drill(live, tmp_path):
 
 
 def test_the_drill_of_the_manual(live, tmp_path):
-    page = (ROOT / "docs/backups.md").read_text()
+    page = (ROOT / "docs/backups.md").read_text().partition("## The restore drill")[2]
     for port, free in zip((7501, 7511, 7521), free_ports(3), strict=True):
         page = page.replace(f"127.0.0.1:{port}", f"127.0.0.1:{free}")
     steps = [block.text for block in blocks_of("", page) if block.language == "bash"]

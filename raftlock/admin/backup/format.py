@@ -8,11 +8,11 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
+from raftlock.server.config.addresses import split_advertised
 from raftlock_wire import limits
 from raftlock_wire.keys import Key, Value
 
 MAGIC = b"raftlock backup\n"
-VERSION = 1
 SIZE_MAX = 2 * limits.KEY_SPACE_SIZE_MAX
 """No file is read beyond this. A key takes fewer bytes here than it counts in the key space."""
 
@@ -64,35 +64,89 @@ class Backup(Struct, frozen=True, forbid_unknown_fields=True):
     settings: dict[str, int | str]
     keys: list[SavedKey]
 
+    @property
+    def shards(self) -> Sequence[Backup]:
+        """Return the shards of a set of one."""
+        return (self,)
 
-def from_pages(
-    values: Mapping[str, Any], settings: Mapping[str, Any], keys: Sequence[tuple[Any, ...]]
-) -> Backup:
-    """Return the backup that a leader sent. Raise BadBackup rather than leave out a part of it."""
+
+class ShardBackup(Backup, frozen=True, forbid_unknown_fields=True):
+    """The state of one shard of a set."""
+
+    peer_addresses: Annotated[list[str], Meta(max_length=limits.MEMBERS_MAX)]
+    """Of its members, so that a recovery can see whether they still run."""
+
+    def __post_init__(self) -> None:
+        for address in self.peer_addresses:
+            try:
+                split_advertised(address)
+            except ValueError as error:
+                raise ValueError(f"{address!r:.300} {error}") from error
+
+
+class SetBackup(Struct, frozen=True, forbid_unknown_fields=True):
+    """The states of all shards of a set, each at a log index of its own."""
+
+    set_id: str
+    shards: Annotated[list[ShardBackup], Meta(min_length=2, max_length=limits.SHARDS_MAX)]
+    """By shard number."""
+
+    def __post_init__(self) -> None:
+        if any(shard.keys for shard in self.shards[1:]):
+            raise ValueError("only shard 0 can have etcd keys")
+
+    @property
+    def wall_us(self) -> int:
+        """Return when the last shard was read."""
+        return max(shard.wall_us for shard in self.shards)
+
+
+type AnyBackup = Backup | SetBackup
+type Pages = tuple[Mapping[str, Any], Mapping[str, Any], Sequence[tuple[Any, ...]]]
+"""The values, settings and keys that one leader sent."""
+
+_VERSIONS: Mapping[type[AnyBackup], int] = {Backup: 1, SetBackup: 2}
+"""An unsharded cluster is still written as version 1, so that earlier releases can restore it."""
+
+
+def from_pages(shards: Sequence[Pages]) -> AnyBackup:
+    """Return the backup that the leaders sent. Raise BadBackup rather than leave out a part of it."""
+    bodies = [
+        {**values, "settings": settings, "keys": sorted(keys)} for values, settings, keys in shards
+    ]
     try:
-        return msgspec.convert({**values, "settings": settings, "keys": sorted(keys)}, Backup)
+        if len(bodies) == 1:
+            return msgspec.convert(bodies[0], Backup)
+        set_id = bodies[0].get("set_id")
+        for number, body in enumerate(bodies):
+            place = [body.pop(name, None) for name in ("set_id", "shard", "shard_count")]
+            if place != [set_id, number, len(bodies)]:
+                raise BadBackup(f"shard {number} changed its set during the backup: try again")
+            body["peer_addresses"] = body.get("peer_addresses", "").split()
+        return msgspec.convert({"set_id": set_id, "shards": bodies}, SetBackup)
     except msgspec.ValidationError as error:
         raise BadBackup(
             f"the cluster sent a backup that this release cannot store ({error}): use the nodes' release"
         ) from error
 
 
-def encode(backup: Backup) -> bytes:
+def encode(backup: AnyBackup) -> bytes:
     """Return the bytes of a backup."""
     body = msgspec.msgpack.encode(backup)
-    head = _HEAD.pack(MAGIC, VERSION, len(body))
+    head = _HEAD.pack(MAGIC, _VERSIONS[type(backup)], len(body))
     checksum = hashlib.sha256(head)
     checksum.update(body)
     return b"".join((head, body, checksum.digest()))
 
 
-def decode(data: bytes) -> Backup:
+def decode(data: bytes) -> AnyBackup:
     """Return the backup in these bytes. Raise BadBackup."""
     version, body = _open_envelope(data)
-    if version != VERSION:
+    kind = next((kind for kind, its in _VERSIONS.items() if its == version), None)
+    if kind is None:
         raise TooNew(f"format version {version}")
     try:
-        return msgspec.msgpack.decode(body, type=Backup)
+        return msgspec.msgpack.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise BadBackup(f"the backup is invalid, although its checksum matches: {error}") from error
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from raftlock.admin.backup.format import SIZE_MAX, Backup
+from raftlock.admin.backup.format import SIZE_MAX, AnyBackup
 from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.store import (
     BadStoreLocation,
@@ -39,7 +39,7 @@ class Location(NamedTuple):
             return str(self.store.root / self.name)
         return self.store.url + self.name
 
-    def named_for(self, backup: Backup) -> Location:
+    def named_for(self, backup: AnyBackup) -> Location:
         """Return this location, with a name that sorts by time if it has none."""
         taken = datetime.fromtimestamp(backup.wall_us / 1e6, UTC)
         stamp = f"{taken:%Y%m%dT%H%M%S}.{taken.microsecond // 1_000:03}Z"

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from raftlock.admin.backup.format import Backup, BadBackup, TooNew
-from raftlock.admin.recover import Old
+from raftlock.admin.backup.format import AnyBackup, Backup, BadBackup, SetBackup, TooNew
+from raftlock.admin.recover import Old, OldNode
 from raftlock.locks import AUTO, LockTable, UnknownVersion, setting_problem
 from raftlock.locks.commands.cluster import CHANGEABLE
 from raftlock.locks.model import Settings
@@ -13,8 +13,22 @@ from raftlock_wire.keys import KeyValue
 from raftlock_wire.limits import AUDIT_FULL_UNSTATED
 
 
+def old_states(backup: AnyBackup) -> list[Old]:
+    """Return the state of each shard when the backup was taken. Raise BadBackup."""
+    if not isinstance(backup, SetBackup):
+        return [old_state(backup)]
+    return [
+        old_state(shard)._replace(
+            shard=number,
+            shard_count=len(backup.shards),
+            nodes=tuple(OldNode(number, shard.cluster_id, peer) for peer in shard.peer_addresses),
+        )
+        for number, shard in enumerate(backup.shards)
+    ]
+
+
 def old_state(backup: Backup) -> Old:
-    """Return the state of the cluster when the backup was taken. Raise BadBackup."""
+    """Return the state of one cluster when the backup was taken. Raise BadBackup."""
     table = LockTable()
     try:
         table.set_version(backup.version)
@@ -25,8 +39,6 @@ def old_state(backup: Backup) -> Old:
     table.initialised = True
     table.applied_index, table.wall_us = backup.index, backup.wall_us
     table.token, table.session_counter = backup.token, backup.session_counter
-    # The lease clock starts again at 0.
-    table.refuse_until_us = backup.refuses_ms * 1_000
     settings, audit_full = _settings(backup)
     table.configure(settings)
     for saved in backup.keys:
@@ -36,6 +48,7 @@ def old_state(backup: Backup) -> Old:
     return Old(
         table=table,
         longest_ttl_ms=backup.longest_ttl_ms,
+        unfinished_wait_us=backup.refuses_ms * 1_000,
         term=Term(1),
         node_id=NodeId(1),
         member=None,

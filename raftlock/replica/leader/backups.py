@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from raftlock.locks import LockTable
 from raftlock.locks.keys.reads import busy
+from raftlock.locks.placement import Placement
 from raftlock.locks.queries import ttl_slices
 from raftlock.replica.admission.classify import overloaded
 from raftlock.replica.leader.queries import settings_of
@@ -134,6 +135,7 @@ class Backups:
                 "token": table.token,
                 "session_counter": table.session_counter,
                 "refuses_ms": table.refuses_ms,
+                **_place_of(table.placement),
             },
             settings=settings_of(table, audit_full=self._audit_full),
             keys=table.keys.unordered(),
@@ -142,3 +144,19 @@ class Backups:
             used_us=now_us,
         )
         return name
+
+
+def _place_of(placement: Placement | None) -> dict[str, int | str]:
+    """Return the values that only a shard has.
+
+    A client from before shards fails on them, rather than store one shard as a whole cluster.
+    """
+    if placement is None:
+        return {}
+    peers = placement.shards[placement.shard].peer_addresses if placement.set_id else ()
+    return {
+        "set_id": placement.set_id,
+        "shard": placement.shard,
+        "shard_count": placement.count,
+        "peer_addresses": " ".join(peers),
+    }

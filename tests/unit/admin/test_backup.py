@@ -75,7 +75,7 @@ def test_the_golden_backup_is_restored():
 
 def test_the_bytes_are_those_of_the_description():
     body = GOLDEN[28:-32]
-    described = (Path(backups.__file__).parent / "FORMAT.md").read_text().partition("## Body")[2]
+    described = (Path(backups.__file__).parent / "FORMAT.md").read_text().split("## Body")[1]
     names = [line.split("`")[1] for line in described.splitlines() if line.startswith("| `")]
 
     assert sealed(1, body) == GOLDEN == encode(BACKUP)
@@ -94,7 +94,7 @@ def test_every_changed_byte_and_every_truncation_is_refused():
 def test_a_newer_node_s_additions_are_not_dropped():
     values = {k: v for k, v in asdict(BACKUP).items() if k not in ("settings", "keys")}
     with pytest.raises(BadBackup, match="unknown field `roles`"):
-        from_pages(values | {"roles": 1}, BACKUP.settings, [])
+        from_pages([(values | {"roles": 1}, BACKUP.settings, [])])
 
 
 BAD = {
@@ -102,7 +102,7 @@ BAD = {
     "bytes instead of": GOLDEN + b"\n",
     "checksum does not match": GOLDEN.replace(b"second", b"Second"),
     "not a raftlock backup": b"\x1f\x8b" + GOLDEN,
-    "too new for this release (format version 2)": sealed(2, b"anything"),
+    "too new for this release (format version 3)": sealed(3, b"anything"),
     "too new for this release (state machine version 99)": encode(replace(BACKUP, version=99)),
     "too new for this release (the setting later)": encode(replace(BACKUP, settings={"later": 1})),
     "slots_max cannot be 0": encode(replace(BACKUP, settings={"slots_max": 0})),

@@ -1,6 +1,6 @@
 """`raftlock backup`: saves what a recovery needs from a running cluster, or verifies a backup."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -10,10 +10,10 @@ from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import counted, emit, printable
 from raftlock.cli.params import UserPath, json_option
 from raftlock.cli.progress import Progress
-from raftlock.client.backup import Contents, read_backup
+from raftlock.client.backup import Contents, read_shards
 
 if TYPE_CHECKING:
-    from raftlock.admin.backup.format import Backup
+    from raftlock.admin.backup.format import AnyBackup, Backup
     from raftlock.admin.backup.location import Location
 
 
@@ -42,6 +42,8 @@ def backup(
     last fencing token. Locks are not saved, because a recovery ends them all. With an access file, the client needs
     the permission `backup`.
 
+    Given any node of a set of shards, it saves all shards in one backup. If one cannot be read, it saves nothing.
+
     A backup never replaces anything. If the destination is a directory or ends in /, the backup gets a name with
     the time. S3 credentials come from the AWS_ variables, a profile or a role.
 
@@ -55,7 +57,7 @@ def backup(
     Exit codes:
       0   success
       1   the backup was refused, cannot be stored, or fails --verify
-      69  the cluster is unreachable or has no leader
+      69  the cluster, or one of its shards, is unreachable or has no leader
     """
     if destination == "-":
         raise click.UsageError("a backup is not written to stdout: give a file or an S3 URL")
@@ -67,7 +69,7 @@ def backup(
     _report(location, saved, "verified" if verify else "saved", as_json)
 
 
-def _take(location: Location, endpoints: str, timeout_s: float) -> tuple[Location, Backup]:
+def _take(location: Location, endpoints: str, timeout_s: float) -> tuple[Location, AnyBackup]:
     from raftlock.admin.backup.format import encode, from_pages
 
     location.check_free()
@@ -76,23 +78,38 @@ def _take(location: Location, endpoints: str, timeout_s: float) -> tuple[Locatio
     def show(done: int, total: int) -> None:
         progress.detail = f"{done:,} of {total:,} keys, locks and sessions"
 
-    async def read() -> Contents:
+    async def read() -> list[Contents]:
         async with connect(endpoints, timeout_s) as client:
-            return await read_backup(client, show)
+            return await read_shards(client, show)
 
-    saved = from_pages(*run(read(), progress))
+    saved = from_pages(run(read(), progress))
     location = location.named_for(saved)
     with Progress(f"writing {location}"):
         location.write(encode(saved))
     return location, saved
 
 
-def _report(location: Location, saved: Backup, verb: str, as_json: bool) -> None:
+def _report(location: Location, saved: AnyBackup, verb: str, as_json: bool) -> None:
+    from raftlock.admin.backup.format import SetBackup
+    from raftlock.audit.query.rows import iso
+
+    described = [_describe(shard) for shard in saved.shards]
+    values, lines = described[0]
+    if isinstance(saved, SetBackup):
+        shards = [{"shard": number, **one} for number, (one, _) in enumerate(described)]
+        values = {"set_id": saved.set_id, "taken_at": iso(saved.wall_us), "shards": shards}
+        lines = [f"set {saved.set_id} of {len(shards)} shards"]
+        for number, (_, (cluster, contents)) in enumerate(described):
+            lines += [f"shard {number}: {cluster}", f"  {contents}"]
+    text = "\n".join(map(printable, [f"{verb} {location}", *lines]))
+    emit(as_json, {"status": "OK", "location": str(location), **values}, text)
+
+
+def _describe(saved: Backup) -> tuple[dict[str, Any], list[str]]:
+    """Return what a backup holds of one cluster, as JSON values and as two lines."""
     from raftlock.audit.query.rows import iso
 
     values = {
-        "status": "OK",
-        "location": str(location),
         "cluster_id": saved.cluster_id,
         "index": saved.index,
         "taken_at": iso(saved.wall_us),
@@ -101,9 +118,7 @@ def _report(location: Location, saved: Backup, verb: str, as_json: bool) -> None
         "longest_ttl_s": saved.longest_ttl_ms / 1_000,
         "settings": saved.settings,
     }
-    lines = (
-        f"{verb} {location}",
+    return values, [
         f"cluster {saved.cluster_id} at index {saved.index}, taken {values['taken_at']}",
         f"{counted(len(saved.keys), 'etcd key')}, last token {saved.token}, longest TTL {saved.longest_ttl_ms / 1_000:g} s",
-    )
-    emit(as_json, values, "\n".join(map(printable, lines)))
+    ]

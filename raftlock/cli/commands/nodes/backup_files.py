@@ -10,7 +10,7 @@ from raftlock.cli.output import fail
 from raftlock.cli.progress import Progress
 
 if TYPE_CHECKING:
-    from raftlock.admin.backup.format import Backup
+    from raftlock.admin.backup.format import AnyBackup
     from raftlock.admin.backup.location import Location
     from raftlock.admin.recover import Old
 
@@ -45,11 +45,11 @@ def located(text: str, endpoint: str | None, region: str | None) -> Iterator[Loc
         fail(f"{text}: {error}")
 
 
-def load(location: Location) -> tuple[Backup, Old]:
-    """Read and check a backup, and return it with the state that a recovery would start from."""
+def load(location: Location) -> tuple[AnyBackup, list[Old]]:
+    """Read and check a backup, and return it with the state of each of its shards."""
     from raftlock.admin.backup.format import decode
-    from raftlock.admin.backup.restore import old_state
+    from raftlock.admin.backup.restore import old_states
 
     with Progress(f"reading {location}"):
         backup = decode(location.read())
-        return backup, old_state(backup)
+        return backup, old_states(backup)

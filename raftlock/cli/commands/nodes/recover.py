@@ -1,6 +1,7 @@
 """`raftlock recover`: builds a new cluster from a backup, or from one node's data."""
 
 import time
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -8,13 +9,15 @@ from typing import TYPE_CHECKING
 import click
 
 from raftlock.cli.commands.nodes.backup_files import load, located, s3_options
+from raftlock.cli.connection_flags import tls_options
 from raftlock.cli.output import emit, fail
 from raftlock.cli.params import Duration, Integer, UserPath, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.times import FORMS, moment
+from raftlock.cli.tls import tls
 from raftlock.server.config.schema import ConfigError, check_address
 from raftlock_wire.ids import NodeId
-from raftlock_wire.limits import NODE_ID_MAX
+from raftlock_wire.limits import NODE_ID_MAX, SHARDS_MAX
 
 if TYPE_CHECKING:
     from raftlock.admin.recover import Old
@@ -34,6 +37,24 @@ if TYPE_CHECKING:
     required=True,
     type=UserPath(file_okay=False, path_type=Path),
     help="The new data directory. It must be empty or not exist.",
+)
+@click.option(
+    "--shard",
+    type=Integer(0, SHARDS_MAX - 1),
+    metavar="K",
+    help="The shard to create, counted from 0. Required if there will be several, unless --from is that shard's directory.",
+)
+@click.option(
+    "--shards",
+    "shard_count",
+    type=Integer(1, SHARDS_MAX),
+    metavar="M",
+    help="The new number of shards, or 1 for an unsharded cluster. To change it, recover every new shard from the same source.  [default: the old number]",
+)
+@click.option(
+    "--assume-stopped",
+    is_flag=True,
+    help="Do not check that the old shards have stopped, as in a drill. Unsafe if one still runs and real clients use the new node.",
 )
 @click.option(
     "--old-stopped-at",
@@ -80,10 +101,14 @@ if TYPE_CHECKING:
     help="The node's client address. Required for a backup, or if it has changed.",
 )
 @s3_options
+@tls_options
 @json_option
 def recover(
     source: str,
     data_dir: Path,
+    shard: int | None,
+    shard_count: int | None,
+    assume_stopped: bool,
     old_stopped_at: str | None,
     longest_s: float,
     accept_overlap: bool,
@@ -104,6 +129,10 @@ def recover(
     clock must be right. The new cluster refuses acquires until every old lease must have expired: 24 hours, unless
     --longest-ttl and --old-stopped-at safely shorten that.
 
+    For a set of shards, run it once for each shard to rebuild. If all are rebuilt, they form a new set. One alone
+    waits for `raftlock shards replace`. The command connects to the peer addresses of the old shards that had the
+    new shard's names, with the TLS flags, and refuses if one of them still runs.
+
     \b
     Steps:
       1. Stop all the old nodes, and make sure that none starts again.
@@ -118,6 +147,8 @@ def recover(
           --peer 10.0.0.1:7411 --client 10.0.0.1:7401 --longest-ttl 30m
       raftlock recover --from /var/lib/raftlock.old \\
           --data-dir /var/lib/raftlock --old-stopped-at 20m --longest-ttl 30m
+      raftlock recover --from locks.backup --shard 2 --shards 4 \\
+          --data-dir /var/lib/raftlock --peer 10.0.0.3:7411 --client 10.0.0.3:7401
 
     \b
     Exit codes:
@@ -127,6 +158,7 @@ def recover(
     # Imported here, so that the other commands work in a client-only installation.
     from raftlock.admin import recover as recovery
     from raftlock.admin.backup.location import is_url
+    from raftlock.admin.succession import check_stopped, inherit
     from raftlock.audit.query.rows import iso
     from raftlock.storage import OsDisk, StorageError
 
@@ -144,19 +176,21 @@ def recover(
     is_backup = not Path(source).is_dir()
     if is_backup:
         with located(source, s3_endpoint, s3_region) as location:
-            _, old = load(location)
+            _, olds = load(location)
         _check_backup_flags(old_stopped_at, peer, client)
     else:
-        old = _read_directory(Path(source))
-    if node_id is not None:
-        old = old._replace(node_id=NodeId(node_id))
-    member = old.member
-    if member is None and not (peer and client):
-        raise click.UsageError(
-            "this node had been removed from its cluster, so its addresses are unknown: give --peer and --client"
-        )
-    now_us = time.time_ns() // 1_000
+        olds = [_read_directory(Path(source))]
+    shard, shard_count = _target(olds, shard, shard_count)
     try:
+        old = inherit(olds, shard=shard, count=shard_count)
+        if node_id is not None:
+            old = old._replace(node_id=NodeId(node_id))
+        peer, client = _addresses(old, peer, client, was_member=olds[0].member is not None)
+        if old.nodes and not assume_stopped:
+            with Progress("checking that the old shards have stopped"):
+                check_stopped(old.nodes, tls())
+        # Read after that check, because the tokens must cover the time until the old nodes stopped.
+        now_us = time.time_ns() // 1_000
         refuse_us = (
             None
             if accept_overlap
@@ -170,8 +204,8 @@ def recover(
             cluster = recovery.begin(
                 old,
                 OsDisk(data_dir),
-                peer_address=peer or (member.peer_address if member else ""),
-                client_address=client or (member.client_address if member else ""),
+                peer_address=peer,
+                client_address=client,
                 token_floor=token_floor,
                 refuse_us=refuse_us,
                 wall_us=now_us,
@@ -192,13 +226,69 @@ def recover(
         grants = "it will grant locks immediately, even those that an old holder may still be using"
     elif refuse_us == 0:
         grants = "it will grant locks immediately, because all old leases have expired"
+    elif shard_count > 1:
+        grants = f"it will refuse acquires for {refuse_s:.0f} s after it joins a set"
     else:
         grants = f"it will refuse acquires for its first {refuse_s:.0f} s"
     text = f"recovered node {old.node_id} as the new cluster {cluster.cluster_id}; {grants}"
     if is_backup:
         # Nothing in a backup reveals a clock that is slow but past the backup's time. A person can.
         text += f"\nits tokens rely on this machine's clock: start it only if the time is now {iso(now_us)}"
+    if max(shard_count, olds[0].shard_count) > 1:
+        values |= {"shard": shard, "shards": shard_count}
+        text += "\n" + _next_steps(shard, shard_count, client, old_count=olds[0].shard_count)
     emit(as_json, values, text)
+
+
+def _target(olds: Sequence[Old], shard: int | None, count: int | None) -> tuple[int, int]:
+    """Return the number of the shard to create, and the new count. Raise UsageError."""
+    old_count = olds[0].shard_count
+    count = count or old_count
+    if shard is None:
+        if count > 1 and len(olds) == old_count:
+            raise click.UsageError(
+                f"there will be {count} shards: say which one to create with --shard, from 0 to {count - 1}"
+            )
+        return min(olds[0].shard, count - 1), count
+    if shard >= count:
+        has = (
+            f"the shards are numbered from 0 to {count - 1}"
+            if count > 1
+            else "there is only shard 0"
+        )
+        raise click.UsageError(f"--shard {shard}: {has}. --shards sets how many there will be")
+    return shard, count
+
+
+def _addresses(
+    old: Old, peer: str | None, client: str | None, *, was_member: bool
+) -> tuple[str, str]:
+    """Return the new node's peer and client addresses: those given, or else the old node's."""
+    if peer and client:
+        return peer, client
+    if old.member is None:
+        removed = "this node had been removed from its cluster, so its addresses are unknown"
+        why = "the old node's addresses go to shard 0" if was_member else removed
+        raise click.UsageError(f"{why}: give --peer and --client")
+    return peer or old.member.peer_address, client or old.member.client_address
+
+
+def _next_steps(shard: int, count: int, client: str, *, old_count: int) -> str:
+    """Return which settings the new node needs, and what its shard waits for."""
+    if count == 1:
+        return "it is not sharded: start it without the settings shard and shard_peers"
+    settings = (
+        f"it is shard {shard} of {count}: start it with --shard {shard}, and with --shard-peers listing "
+        f"the peer addresses of all {count} shards in order, separated by ';'"
+    )
+    if shard != 0:
+        settings += ", and without --etcd"
+    if count != old_count:
+        return f"{settings}\nthe new set forms once all {count} shards are recovered from this source and run"
+    return (
+        f"{settings}\nif the other shards still run, admit it with `raftlock shards replace {shard} {client} --reason ...`; "
+        "otherwise a new set forms once all are recovered and run"
+    )
 
 
 def _check_backup_flags(old_stopped_at: str | None, peer: str | None, client: str | None) -> None:
