@@ -47,24 +47,28 @@ class Http:
 
 
 class HaProxy:
-    """One HAProxy in front of a cluster. As a context manager, it runs for the block."""
+    """One HAProxy in front of a cluster, and of any other shards. As a context manager, it runs for the block."""
 
-    def __init__(self, cluster: Cluster, signer: Signer, config: str = SHIPPED) -> None:
-        self.client_port, self.http_port = free_ports(2)
-        self.endpoint = f"{HOST}:{self.client_port}"
+    def __init__(self, cluster: Cluster, signer: Signer, config: str = SHIPPED, others=()) -> None:
+        self.http_port, *client_ports = free_ports(2 + len(others))
+        self.client_port = client_ports[0]
+        self.endpoints = [f"{HOST}:{port}" for port in client_ports]
+        self.endpoint = self.endpoints[0]
         self.tls = calling(signer.ca)
         self._folder = cluster.folder / f"haproxy-{self.http_port}"
         self._folder.mkdir()
         shutil.copy(signer.ca, self._folder / "ca.pem")
         pems = signer.sign("haproxy", HOST)
         (self._folder / "haproxy.pem").write_text("".join(Path(pem).read_text() for pem in pems))
-        addresses = {" :7401": f" {self.endpoint}", " :7421": f" {HOST}:{self.http_port}"}
-        for i in cluster.ids:
-            addresses[f" 10.0.0.{i}:7401"] = f" {cluster.endpoint(i)}"
-            addresses[f" 10.0.0.{i}:7421"] = f" {cluster.http(i).removeprefix('http://')}"
+        addresses = {" :7421": f" {HOST}:{self.http_port}"}
+        for n, shard in enumerate((cluster, *others)):
+            addresses[f" :{7401 + n}"] = f" {self.endpoints[n]}"
+            for i in shard.ids:
+                addresses[f" 10.0.0.{i}:{7401 + n}"] = f" {shard.endpoint(i)}"
+                addresses[f" 10.0.0.{i}:{7421 + n}"] = f" {shard.http(i).removeprefix('http://')}"
         for absent in {1, 2, 3} - set(cluster.ids):
-            config = re.sub(rf"    server node{absent} .*\n", "", config)
-        config = re.sub(r" [0-9.]*:74\d1\b", lambda found: addresses[found[0]], config)
+            config = re.sub(rf"    server \w+ 10\.0\.0\.{absent}:.*\n", "", config)
+        config = re.sub(r" [0-9.]*:74\d\d\b", lambda found: addresses[found[0]], config)
         (self._folder / "haproxy.cfg").write_text(config)
 
     def __enter__(self):

@@ -2,11 +2,13 @@
 
 import contextlib
 import os
+import shlex
 import shutil
 import socket
 import ssl
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -14,6 +16,7 @@ from click.testing import CliRunner
 from raftlock.cli.main import main
 from raftlock.client import Client, Refused, Unavailable
 from raftlock.transport.tls import calling
+from raftlock_wire.shards import shard_of
 from tests.e2e.conftest import adjacent_free_ports
 from tests.e2e.processes import start
 
@@ -39,6 +42,13 @@ def certificate_at(port, tls, name):
         return ssl.DER_cert_to_PEM_cert(secure.getpeercert(binary_form=True))
 
 
+def serve(folder, logs):
+    timing = ["--election-min-ms=1500", "--election-max-ms=2000", "--segment-size=4194304"]
+    with (logs / f"{Path(folder).name}.log").open("ab") as log:
+        words = ["server", "--config", f"{folder}/raftlock.toml", *timing]
+        return start(words, log=log, environment=os.environ)
+
+
 def test_copy_start_replace_and_renew(tmp_path):
     port = adjacent_free_ports(24)
     out, machines = tmp_path / "out", tmp_path / "the machines"
@@ -50,11 +60,7 @@ def test_copy_start_replace_and_renew(tmp_path):
     processes = {}
 
     def deploy(node_id):
-        folder = shutil.move(out / f"node{node_id}", machines)
-        timing = ["--election-min-ms=1500", "--election-max-ms=2000", "--segment-size=4194304"]
-        with (tmp_path / f"{node_id}.log").open("ab") as log:
-            words = ["server", "--config", f"{folder}/raftlock.toml", *timing]
-            processes[node_id] = start(words, log=log, environment=os.environ)
+        processes[node_id] = serve(shutil.move(out / f"node{node_id}", machines), tmp_path)
 
     with contextlib.ExitStack() as stack:
         stack.callback(lambda: [(p.kill(), p.wait()) for p in processes.values()])
@@ -104,3 +110,29 @@ def test_copy_start_replace_and_renew(tmp_path):
             time.sleep(0.2)
         assert client.get("job").token == held.token
         assert [process.poll() for process in processes.values()] == [None] * 3
+
+
+def test_a_set_forms_grants_locks_on_both_shards_and_takes_a_new_node(tmp_path):
+    port, out = adjacent_free_ports(25), tmp_path / "out"
+    hosts = f"127.0.0.1:{port},localhost:{port + 1}"
+    raftlock("init", "--nodes", hosts, "--shards", 2, "--mtls", "--out", out)
+    admin = sourced(out / "admin" / "env.sh")
+    tls = calling(*(admin[f"RAFTLOCK_TLS_{name}"] for name in ("CA", "CERT", "KEY")))
+    key = (out / "admin" / "admin.apikey").read_text()
+    names = {shard_of(name, 2): name for name in map(str, range(20))}
+    processes = []
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(lambda: [(p.kill(), p.wait()) for p in processes])
+        processes.extend(serve(folder, tmp_path) for folder in out.glob("shard*"))
+        client = Client(f"127.0.0.1:{port}", tls=tls, access_key=key, request_timeout=60)
+        stack.enter_context(client)
+        tokens = [client.acquire(names[shard], ttl=300).token for shard in (0, 1)]
+
+        said = raftlock("init", "--add", f"127.0.0.1:{port + 4}", "--shard", 1, "--out", out)
+        processes.append(serve(out / "shard1-node3", tmp_path))
+        (step,) = (line for line in said.splitlines() if "members add" in line)
+        assert "node 3 is a voter" in raftlock(*shlex.split(step)[1:], env=admin)
+
+        assert [client.get(names[shard]).token for shard in (0, 1)] == tokens
+        assert [process.poll() for process in processes] == [None] * 5
