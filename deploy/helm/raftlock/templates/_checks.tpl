@@ -133,7 +133,7 @@
 {{- else if $runs }}
 {{- fail "restore.from would stop this cluster. To replace it, run `helm uninstall`, which keeps its volumes and Secrets, and then `helm install` with restore.from." }}
 {{- end }}
-{{- $value := ternary (printf "persistence.nameOfShard.%d" (last .)) "persistence.name" (not (empty $isPartial)) }}
+{{- $value := ternary (printf "persistence.nameOfShard.%d" (last .)) "persistence.name" (or (not (empty $isPartial)) (ne $volume $root.Values.persistence.name)) }}
 {{- range $id := untilStep 1 8 1 }}
 {{- $claim := printf "%s-%s-%d" $volume $name $id }}
 {{- if lookup "v1" "PersistentVolumeClaim" $namespace $claim }}
