@@ -25,6 +25,7 @@ RESOURCES = (
     semaphore.NAME,
     *exclusive.NAMES,
     *nested.NAMES,
+    nested.APART,
     *transfers.NAMES,
 )
 """Every name that a worker locks."""

@@ -16,8 +16,10 @@ from raftlock.testing.linearizability.history import NEVER_NS
 from raftlock.testing.linearizability.lock_model import fit_together
 from raftlock_wire.cycles import Wait
 
-NAMES = tuple(f"{MIXED}nested:{number}" for number in range(3))
-"""In a set, two of them share a shard. A cycle through the third ends by timeout."""
+NAMES = tuple(f"{MIXED}{{nested}}:{number}" for number in range(3))
+APART = f"{MIXED}nested:apart"
+"""In a set it is on another shard, so a cycle through it is not detected and lasts until a wait ends."""
+APART_SHARE = 0.1
 WAIT_S = 2.0
 DEADLOCKS_MIN = 1
 
@@ -27,7 +29,8 @@ class Nested(Workload):
 
     async def once(self, client: CountingClient) -> None:
         """See Workload."""
-        outer, inner = self.rng.sample(NAMES, 2)
+        names = (NAMES[0], APART) if self.rng.random() < APART_SHARE else NAMES
+        outer, inner = self.rng.sample(names, 2)
         with contextlib.suppress(RaftlockError):
             async with self._block(client, outer):
                 await self.work()
@@ -93,7 +96,7 @@ def judge(records: Records) -> Findings:
     """Check that every reported deadlock was real."""
     victims, problems = 0, []
     for shard in records.by_shard():
-        cycles = Cycles(shard.on(NAMES))
+        cycles = Cycles(shard.on([*NAMES, APART]))
         for op in shard.ops:
             if op.status == "DEADLOCK":
                 victims += 1

@@ -27,9 +27,9 @@ def acquire(name, ms, token=0, *, status="OK", process="w"):
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_the_workloads_reach_every_shard_and_can_deadlock_in_one(count):
+def test_the_workloads_reach_every_shard_and_nest_across_two(count):
     assert {shard_of(name, count) for name in exclusive.NAMES} == set(range(count))
-    assert len({shard_of(name, count) for name in nested.NAMES}) == 2 < len(nested.NAMES)
+    assert shard_of(nested.APART, count) != shard_of(nested.NAMES[0], count)
 
 
 @pytest.mark.parametrize(("second", "passes"), [(ONE, True), (f"{{{ZERO}}}:other", False)])
