@@ -13,11 +13,8 @@ import pytest
 
 from raftlock.admin.bootstrap import bootstrap
 from raftlock.client import Client
-from raftlock_wire.messages import Op
-from raftlock_wire.status import Status
 from tests.e2e.conftest import Cluster
 from tests.e2e.shard_set import ShardSet
-from tests.e2e.test_shards import called
 from tests.e2e.test_tls import Secured
 from tests.tools import unavailable
 
@@ -110,11 +107,11 @@ def replace_with_an_empty_cluster(shards: ShardSet, number: int) -> None:
     lost.ids = (2,)
     lost.start(2)
     new_id = bootstrap({2: lost.peer(2)}, wait_s=60)
-    with called(shards.shards[0]) as caller:
-        assert caller.ask(Op.REPLACE_SHARD, number, old_id, new_id, "test")[1] == Status.OK
+    with Client(shards.shards[0].endpoints, request_timeout=60) as client:
+        client.replace_shard(number, old_cluster_id=old_id, cluster_id=new_id, reason="test")
     shards.wait_until_joined()
-    with called(lost, 2) as caller:
-        assert caller.ask(Op.SHORTEN_RECOVERY_WAIT, 0, "test")[1] == Status.OK
+    with Client(lost.endpoints, request_timeout=60) as client:
+        client.shard(number).shorten_recovery_wait(0, reason="test")
 
 
 def test_it_routes_between_real_shards(installed: Path, tmp_path: Path) -> None:
