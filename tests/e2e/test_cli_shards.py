@@ -7,6 +7,7 @@ import pytest
 
 from raftlock.admin.bootstrap import bootstrap
 from raftlock.client import AsyncClient, Unavailable
+from tests.e2e.clock import WallClock
 from tests.e2e.node import wait_until
 from tests.e2e.shard_set import ShardSet
 from tests.e2e.test_cli import CommandLine
@@ -232,5 +233,34 @@ def test_a_set_forms_loses_a_shard_and_replaces_it(tmp_path):
         for endpoint in shards.endpoints:
             now = values(command_line(endpoint)("shards", "--json"))["shards"][2]
             assert (now["generation"], now["cluster_id"]) == (1, lost.status(1).cluster_id)
+    finally:
+        shards.stop_all()
+
+
+@pytest.mark.slow
+def test_nodes_of_all_shards_ship_under_one_prefix(tmp_path):
+    shards, store, clocks = ShardSet(tmp_path), tmp_path / "store", []
+    for shard in shards.shards:
+        clocks.append(WallClock(shard, shard.folder))
+        shard.environment[1] |= {"RAFTLOCK_AUDIT_TIER": str(store), "RAFTLOCK_AUDIT_EVERY_S": "1"}
+    raftlock, names = command_line(shards.endpoints[0]), [shards.name_on(n) for n in (0, 1)]
+
+    def acquires(run):
+        found = run(
+            "audit", "query", "--from", str(store), "--operation", "acquire", "--format", "jsonl"
+        )
+        return sorted((row["shard"], row["resource"]) for row in lines(found))
+
+    try:
+        shards.start_all()
+        for name, clock in zip(names, clocks, strict=True):
+            assert raftlock("acquire", name).exit_code == 0
+            clock.hour()
+            # Granted or refused, it is logged, and ends the segment.
+            raftlock("acquire", name)
+
+        wait_until(lambda: acquires(in_process) == [*enumerate(names)])
+        wait_until(lambda: acquires(raftlock) == sorted([*enumerate(names)] * 2))
+        assert values(in_process("audit", "verify", "--from", str(store), "--json"))["complete"]
     finally:
         shards.stop_all()
