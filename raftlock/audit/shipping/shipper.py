@@ -114,6 +114,11 @@ class Shipper:
         """
         self._cluster = ""
 
+    @property
+    def log(self) -> ShardLog | None:
+        """Return the shard whose log this ships, once a pass has found it."""
+        return self._log
+
     def run_once(
         self,
         *,

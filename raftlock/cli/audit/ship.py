@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from raftlock.audit.shards import ShardLog
 from raftlock.audit.stores.put_options import PutOptions
-from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
+from raftlock.audit.stores.shard_store import full_key, part_of
+from raftlock.audit.stores.store import ObjectStore, StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.data_dir import data_option, find
 from raftlock.cli.audit.sources.store import open_store, put_options, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail, warn
@@ -68,7 +70,8 @@ def ship(
     Runs until interrupted, unless --once or --status is given. It never
     deletes or overwrites records and is safe to kill at any time. Several
     shippers may run at once. Credentials come from boto3's default chain.
-    Nodes that have audit_tier set run a shipper themselves.
+    Nodes that have audit_tier set run a shipper themselves. All shards of a
+    set ship to the same URL.
 
     \b
     Example:
@@ -121,7 +124,7 @@ def ship(
             counts.passed_s = time.time()
             report_metrics(shipper.waiting()[0])
             if once or found.shipped or found.closed:
-                show_found(as_json, found)
+                show_found(as_json, found, tier, shipper.log)
             for damage in found.damages:
                 warn(f"{directory.path}: {damage}")
             if once:
@@ -149,10 +152,12 @@ def show_lag(as_json: bool, lag: Lag, now_s: float) -> None:
     emit(as_json, values, text)
 
 
-def show_found(as_json: bool, found: PassResult) -> None:
+def show_found(as_json: bool, found: PassResult, tier: ObjectStore, log: ShardLog | None) -> None:
     """Print what a pass did."""
+    keys = [full_key(part_of(tier, log), key) for key in found.shipped]
+    which = "" if log is None else f" --shard {log.shard} --generation {log.generation}"
     values: dict[str, Any] = {
-        "shipped": found.shipped,
+        "shipped": keys,
         "there": found.there,
         "closed": found.closed,
         "older": found.older,
@@ -160,11 +165,11 @@ def show_found(as_json: bool, found: PassResult) -> None:
         "missing": [{"first": m.first, "last": m.last, "day": m.day} for m in found.missing],
         "damages": [str(damage) for damage in found.damages],
     }
-    lines = [f"shipped {key}" for key in found.shipped]
+    lines = [f"shipped {key}" for key in keys]
     lines += [f"wrote the manifest for {day}" for day in found.closed]
     lines += [
         f"cannot write the manifest for {m.day}: records {m.first} to {m.last} are missing; ship from a node that has them, or "
-        f"declare them lost: raftlock audit give-up {m.first}-{m.last}"
+        f"declare them lost: raftlock audit give-up {m.first}-{m.last}{which}"
         for m in found.missing
     ]
     if found.older:

@@ -8,7 +8,8 @@ from typing import NamedTuple
 import click
 
 from raftlock.cli.connect import connect, parse_endpoints
-from raftlock.cli.shards.option import chosen, the_one
+from raftlock.cli.output import warn
+from raftlock.cli.shards.option import chosen, named, the_one
 from raftlock.cli.shards.survey import survey
 from raftlock.client import AsyncClient, OutcomeUnknown, Unavailable
 
@@ -52,6 +53,8 @@ async def shard_clients(
             raise click.UsageError(
                 f"these nodes have not joined a set, so they cannot reach shard {shard}: give one of its nodes in --endpoints"
             )
+        if shard is None and len(clients) < count:
+            warn(f"these nodes have not joined a set, so this concerns only {named(clients)}")
         yield Chosen(count, clients)
 
 

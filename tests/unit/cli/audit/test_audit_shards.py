@@ -125,7 +125,7 @@ def test_a_replaced_shard_ships_beside_its_predecessor_and_no_hold_spans_both(
     one_life = json.loads(run("history", name, "--data", shipped / "plain", "--json").stdout)
     ended = [one | {"end": one["end"].replace("open", "unknown")} for one in one_life]
 
-    assert ship(new, store).exit_code == 0
+    assert f"shipped records/shard={shard_of(name, 2)}/generation=1/day=" in ship(new, store).stdout
     assert ended != one_life
     assert json.loads(run("history", name, "--from", store, "--json").stdout) == ended + one_life
     assert "it replaced an earlier cluster" in run("history", name, "--data", new).stderr
