@@ -68,10 +68,12 @@ class Api:
             assert response.status != 500
             return await response.text()
 
-    async def shown(self, wanted, **query):
-        """Refresh a view of the web page until it has some text, and return all its text."""
+    async def shown(self, *wanted, **query):
+        """Refresh a view of the web page until it has all these texts, and return all its text."""
         return text_of(
-            await until(lambda: self.view(**query), lambda html: wanted in text_of(html))
+            await until(
+                lambda: self.view(**query), lambda html: all(one in text_of(html) for one in wanted)
+            )
         )
 
     @contextlib.asynccontextmanager

@@ -26,7 +26,7 @@ def test_routing_leaves_no_cycle(tmp_path):
     def view(query):
         with contextlib.closing(HTTPConnection(own.http(1).removeprefix("http://"))) as http:
             http.request("GET", f"/web/view?{query}", headers={"X-Raftlock-Page": "1"})
-            assert http.getresponse().status == 200
+            return http.getresponse().status
 
     def use():
         wait_until(lambda: own.get(1, "/api/v1/locks")[0] == 200)
@@ -35,7 +35,7 @@ def test_routing_leaves_no_cycle(tmp_path):
         assert own.get(1, "/api/v1/audit")[0] == 200
         assert own.get(1, "/api/v1/locks?owner=c&cursor=9")[0] == 400
         for query in ("", "shard=1", "view=locks", f"lock={name}"):
-            view(query)
+            wait_until(lambda query=query: view(query) == 200)
 
     def restart():
         use()

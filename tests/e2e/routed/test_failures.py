@@ -84,7 +84,7 @@ async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):
 
             remote.kill(1)
             await api.hold(own)
-            overview = await api.shown("Shard 1 Unreachable")
+            await api.shown("Shard 1 Unreachable", "Shard 0 Healthy")
             *problems, page, search, seen = await asyncio.gather(
                 waiter,
                 api.acquire(name),
@@ -98,7 +98,7 @@ async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):
         assert [problem["outcome"] for problem in problems] == ["unknown", *["not_taken"] * 3]
         assert all(problem["detail"].startswith("shard 1: ") for problem in problems)
         assert seen == [("granted", own), ("closed", "disconnected")]
-        assert ("Shard 0 Healthy" in overview, "shard 1: " in page, own in search) == (True,) * 3
+        assert ("shard 1: " in page, own in search) == (True, True)
         assert len((await api.get("Locks", "/api/v1/locks", shard=0))["locks"]) == 1
 
         # The waiter that was told "unknown" is withdrawn once its shard is back.

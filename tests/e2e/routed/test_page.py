@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests.e2e.routed.conftest import until
-from tests.e2e.web.conftest import KEYS
+from tests.e2e.web.conftest import KEYS, text_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("routed")]
 
@@ -17,11 +17,12 @@ async def test_the_overview_has_every_shard_and_the_details_of_any(shards, via):
     assert (await via(0).acquire(name))["type"] == "held"
 
     text = await via(0).shown("3 shards Healthy")
-    details = await via(0).shown(f"{name} keeper", shard=2)
+    await via(0).shown(
+        f"{name} keeper", f"Node 1 Healthy Leader {shards.shards[2].endpoint(1)}", shard=2
+    )
 
     for number, shard in enumerate(shards.shards):
         assert re.search(f"Shard {number} (this node )?Healthy {shard.endpoint(1)} 1 of 1", text)
-    assert f"Node 1 Healthy Leader {shards.shards[2].endpoint(1)}" in details
 
 
 async def test_a_search_covers_the_set_within_the_rules(shards, via):
@@ -29,8 +30,10 @@ async def test_a_search_covers_the_set_within_the_rules(shards, via):
     await asyncio.gather(*(via(0).hold(name, "searcher") for name in names))
     billing = via(1, KEYS["billing"])
 
-    by_name = await billing.shown(max(names), view="locks", q="billing/page")
-    by_owner = await via(1).shown(names[2], view="locks", by="holder", q="searcher")
+    by_name = await billing.shown("in all 3 shards", *names, view="locks", q="billing/page")
+    by_owner = await via(1).shown(
+        "in all 3 shards", *names, view="locks", by="holder", q="searcher"
+    )
 
     assert re.findall(r"(billing/page-\d+) Held", by_name) == sorted(names)
     assert re.findall(r"(billing/page-\d+) Held", by_owner) == names
@@ -56,11 +59,11 @@ async def test_a_lock_of_another_shard_has_its_history_and_can_be_forced(shards,
 async def test_the_overview_has_the_rates_of_another_shard(shards, via):
     name = shards.name_on(1, "page/busy")
 
-    async def is_shown():
+    async def view():
         await via(0).post("release", await via(0).hold(name))
-        row = re.search(r'id="shard-1".*?</tr>', await via(0).view(), re.DOTALL)[0]
-        return re.search(r'Grants/s" class="number">[\d.]*[1-9]', row)
+        return await via(0).view(shard=1)
 
-    await until(is_shown, bool)
+    html = await until(view, lambda html: re.search(r"Grants [\d.]*[1-9]", text_of(html)))
 
-    assert re.search(r"Grants [\d.]*[1-9]", await via(0).shown("Shard 1 Healthy", shard=1))
+    row = re.search(r'id="shard-1".*?</tr>', html, re.DOTALL)[0]
+    assert re.search(r'Grants/s" class="number">[\d.]*[1-9]', row)
