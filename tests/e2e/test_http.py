@@ -313,6 +313,7 @@ async def test_metrics_and_health_of_leader_and_follower(first_caller: Caller) -
         "raftlock_tls_",
         "raftlock_reload_failed",
         "raftlock_jwks_",
+        "raftlock_shard_",
     )
     ours = [m.name for m in METRICS if not m.name.startswith(elsewhere)]
     assert [name for name in ours if name not in names] == []
