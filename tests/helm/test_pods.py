@@ -10,6 +10,7 @@ import pytest
 from deploy.cluster import wait_for
 from deploy.engine import NoEngine, working_engine
 from raftlock.testing.s3_store import KEYS, REGION
+from raftlock_wire.shards import shard_of
 from tests.e2e.moto_store import moto  # noqa: F401
 from tests.helm.control_plane import Refused
 from tests.helm.kubelet import Kubelet
@@ -18,6 +19,7 @@ from tests.tools import unavailable
 
 DOMAIN = "raftlock-nodes.locks.svc.cluster.local"
 SERVICE = "raftlock.locks.svc"
+NAME_ON = {shard_of(name, 2): name for name in map(str, range(20))}
 STORE = {"region": REGION, "endpoint": "http://s3:9000", "credentialsSecret": "s3"}
 
 
@@ -64,6 +66,14 @@ class Release:
         pod = ended()[0]
         assert pod.exit_code == 0, self.kubelet.logs(pod)
         return self.kubelet.logs(pod)
+
+    def wait_for_jobs(self, *names):
+        def has_ended(name):
+            status = self.namespace.get("jobs", name)["status"]
+            assert not status.get("failed"), f"{name} failed"
+            return status.get("succeeded")
+
+        self.wait(lambda: all(map(has_ended, names)), f"{names} have succeeded")
 
     @property
     def key(self):
@@ -284,8 +294,7 @@ def test_a_restore_keeps_etcd_keys_and_raises_tokens(release, moto):  # noqa: F8
     release.values |= {"persistence": {"name": "restored"}}
     restore = {"from": f"s3://backups/{backup['Key']}", "longestTtl": "1s"}
     namespace.helm("install", restore=restore, **release.values)
-    release.run_to_end("raftlock-restore")
-    namespace.kubectl("wait", "--for=condition=complete", "job/raftlock-restore")
+    release.wait_for_jobs("raftlock-restore")
     release.upgrade()
     release.add(2, 3)
     release.wait_for_pods(1, 2, 3)
@@ -293,3 +302,70 @@ def test_a_restore_keeps_etcd_keys_and_raises_tokens(release, moto):  # noqa: F8
     found = release.request(2, "/v3/kv/range", {"key": "a2V5"}, port=2379, key=release.key)
     assert found.json()["count"] == "1"
     assert "data-raftlock-1" in namespace.all("persistentvolumeclaims")
+
+
+def newest_backup(store):
+    keys = [found["Key"] for found in store.client().list_objects_v2(Bucket="backups")["Contents"]]
+    return f"s3://backups/{max(keys)}"
+
+
+def test_a_restore_into_two_shards_keeps_etcd_keys_and_raises_tokens(release, moto):  # noqa: F811
+    namespace = release.namespace
+    restore = {"from": newest_backup(moto), "longestTtl": "1s"}
+    token = release.acquire(1, "latest", release.key).json()["lockToken"]
+    namespace.uninstall()
+    namespace.kubectl("wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=node")
+    release.values |= {"shards": 2, "replicas": 1, "persistence": {"name": "sharded"}}
+    namespace.helm("install", restore=restore, **release.values)
+    release.wait_for_jobs("raftlock-restore", "raftlock-s1-restore")
+    release.upgrade()
+    release.wait_for_pods(1, "s1-1")
+
+    for shard, other_shards_node in ((0, "s1-1"), (1, 1)):
+        name = NAME_ON[shard]
+        assert int(release.admin("lock", name, "--", "printenv", "RAFTLOCK_TOKEN")) > token
+        assert release.acquire(other_shards_node, f"{{{name}}}/http", release.key).is_success
+    found = release.request(1, "/v3/kv/range", {"key": "a2V5"}, port=2379, key=release.key)
+    assert found.json()["count"] == "1"
+
+    def behind(port):
+        slices = namespace.all("endpointslices").values()
+        return {
+            endpoint["targetRef"]["name"]
+            for one in slices
+            if one["metadata"]["labels"]["kubernetes.io/service-name"] == "raftlock"
+            and port in {entry["name"] for entry in one["ports"] or ()}
+            for endpoint in one["endpoints"] or ()
+        }
+
+    release.wait(lambda: behind("https") == {"raftlock-1", "raftlock-s1-1"}, "both are listed")
+    assert behind("etcd") == {"raftlock-1"}
+
+
+def test_one_shard_is_restored_while_the_other_keeps_its_locks(release, moto):  # noqa: F811
+    namespace, survivor = release.namespace, release.pod(1)
+    namespace.kubectl("create", "job", "backup-set", "--from=cronjob/raftlock-backup")
+    release.wait_for_jobs("backup-set")
+    kept, lost = (release.acquire(1, NAME_ON[n], release.key).json()["lockToken"] for n in (0, 1))
+    namespace.kubectl("delete", "statefulset", "raftlock-s1", "--cascade=foreground")
+    manual = example("restore-shard.yaml")
+    release.values["persistence"] |= manual["persistence"]
+    restore = manual["restore"] | {"from": newest_backup(moto)}
+    namespace.helm("upgrade", restore=restore, **release.values)
+    release.wait_for_jobs("raftlock-s1-restore")
+    job = namespace.get("jobs", "raftlock-s1-restore")["spec"]["template"]["metadata"]["labels"]
+    admitted = namespace.get("networkpolicies", "raftlock")["spec"]["ingress"][0]["from"][-1]
+    assert admitted["podSelector"]["matchLabels"].items() <= job.items()
+    release.upgrade()
+    release.wait_for_pods("s1-1", probe="livenessProbe")
+    release.wait(lambda: release.status("s1-1")["role"] == "leader", "the restored node leads")
+    assert not release.pod("s1-1").passes("readinessProbe")
+
+    address = f"raftlock-s1-1.{DOMAIN}:7401"
+    release.admin("shards", "replace", "1", address, "--reason=volumes lost")
+    release.admin("shorten-wait", "--shard=1", "--to=0", "--reason=test")
+    release.wait_for_pods("s1-1")
+
+    assert int(release.admin("lock", NAME_ON[1], "--", "printenv", "RAFTLOCK_TOKEN")) > lost
+    release.admin("check", NAME_ON[0], f"--token={kept}")
+    assert release.pod(1) is survivor

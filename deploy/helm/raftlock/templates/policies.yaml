@@ -29,6 +29,13 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "raftlock.nodeLabels" . | nindent 14 }}
+        {{- if and .Values.restore.from (include "raftlock.isSharded" .) }}
+        # `recover` refuses to run while an old node accepts connections. It has no certificate, so it can do nothing more.
+        - podSelector:
+            matchLabels:
+              {{- include "raftlock.releaseLabels" . | nindent 14 }}
+              app.kubernetes.io/component: restore
+        {{- end }}
     - ports: [{port: 7401}, {port: 7421}{{ if .Values.etcd.enabled }}, {port: 2379}{{ end }}]
       from:
         # The nodes and the backup job. This also keeps the list from being empty, which would admit everybody.
