@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from raftlock.raft.state import Mode, RaftState
 from raftlock_wire.ids import NO_INDEX, Index, NodeId
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 
 class PeerView(NamedTuple):
@@ -12,7 +13,11 @@ class PeerView(NamedTuple):
     node_id: NodeId
     match_index: Index
     behind: int
-    """The number of the leader's entries that it is not known to have."""
+    """The number of the leader's entries that it is not known to have.
+
+    While all of them may still be on their way, it is at most PROMOTE_BEHIND_MAX. Under load, a
+    healthy member in another region always lacks more than that.
+    """
     heard_us: int | None
     """The time since its last response, or None if there was none in this term."""
     keeps_up: bool
@@ -37,6 +42,8 @@ def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
             and heard_us <= state.config.election_min_us
         )
         behind = max(0, state.log.last_index - progress.match_index)
+        if keeps_up and behind > PROMOTE_BEHIND_MAX and _is_recent(state, progress.match_index + 1):
+            behind = PROMOTE_BEHIND_MAX
         found.append(
             PeerView(
                 peer,
@@ -49,3 +56,11 @@ def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
             )
         )
     return found
+
+
+def _is_recent(state: RaftState, index: int) -> bool:
+    """Return whether an entry precedes the last by less than a quarter of an election timeout."""
+    log = state.log
+    if index <= log.base_index:
+        return False
+    return log.last_stamp_us - log.entry(index).stamp_us < state.config.election_min_us // 4
