@@ -160,7 +160,7 @@ class LockTable(State):
     def give_up(self) -> list[Any]:
         """End the use of this table. Return its large containers, to be freed a slice at a time."""
         queues, sessions = self.queues.by_resource, self.sessions
-        parts: list[Any] = [sessions.by_nonce, queues, *queues.values(), *sessions.buckets]
+        parts: list[Any] = [*sessions.by_nonce.buckets, queues, *queues.values(), *sessions.buckets]
         parts += [*self.grants.buckets, *self.index.parts()]
         claimed = self.grants.claimed
         parts += [claimed.pages, *claimed.buckets.values(), *self.queues.names_by_bucket.values()]

@@ -13,6 +13,7 @@ from raftlock.locks.model import (
     Waiter,
 )
 from raftlock.locks.store.ledger import Ledger
+from raftlock.locks.store.nonces import Nonces
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.size import (
     REMEMBERED_SIZE,
@@ -51,8 +52,7 @@ class Sessions:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self.buckets: list[dict[int, Session]] = [{} for _ in range(SESSION_BUCKETS)]
-        self.by_nonce: dict[bytes, int] = {}
-        """The ids of the sessions that have not ended."""
+        self.by_nonce = Nonces()
         self.ending: dict[int, None] = {}
         """Ended sessions that still have locks or waiters, oldest first."""
 
