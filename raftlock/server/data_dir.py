@@ -81,6 +81,15 @@ def halt(data_dir: Path, node_id: int, cause: RolledBack | Diverged) -> str:
     return why
 
 
+def window_for(election_min_ms: int) -> int:
+    """Return how many messages a leader may have on their way to one member.
+
+    Longer timeouts are a sign of longer round trips, and entries that wait for room in the window
+    would take up to two of them.
+    """
+    return max(64, min(election_min_ms // 4, 512))
+
+
 class DataDir:
     """An open data directory, and the identity that it gives this node."""
 
@@ -186,6 +195,7 @@ class DataDir:
                 heartbeat_us=config.heartbeat_ms * 1_000,
                 election_min_us=config.election_min_ms * 1_000,
                 election_max_us=config.election_max_ms * 1_000,
+                inflight_messages_max=window_for(config.election_min_ms),
                 compact_keep_bytes=config.snapshot_log_size // 2,
             ),
             hard_state=recovered.hard_state,
