@@ -17,6 +17,7 @@ COMMANDS = (
     *("failover", "compare", "etcd", "against", "primitives", "interfaces"),
     *("micro", "audit-bytes", "backup", "shards", "plot"),
     *("overload", "secured"),
+    *("clients", "regions"),
 )
 
 try:

@@ -80,6 +80,7 @@ nav:
       - Operations: operations.md
       - Many clients: clients.md
       - Shards: shards.md
+      - Regions: regions.md
       - Load balancers: load-balancers.md
       - Backups and recovery: backups.md
       - Kubernetes: kubernetes.md

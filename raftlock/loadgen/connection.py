@@ -28,6 +28,8 @@ REPEAT_AFTER_S = 0.02
 class LeanConnection(asyncio.Protocol):
     """One connection with its session. Subclasses implement `answered` and `lost`."""
 
+    session_ttl_ms = SESSION_TTL_MS
+
     def __init__(self) -> None:
         self.opened: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         """Resolves to the session's ID once it is open."""
@@ -172,7 +174,7 @@ class LeanConnection(asyncio.Protocol):
         self.opened.set_exception(ConnectionRefusedError(why))
 
     def _open(self) -> None:
-        self._send_own((int(Op.OPEN_SESSION), _OPEN, self._nonce, SESSION_TTL_MS))
+        self._send_own((int(Op.OPEN_SESSION), _OPEN, self._nonce, self.session_ttl_ms))
 
 
 async def open_all[Opened: LeanConnection](

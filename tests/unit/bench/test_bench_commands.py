@@ -52,6 +52,7 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
         ("primitives --holders 200000", 2, "--holders must be from 1 to 199,000"),
         ("interfaces --rows http,speed", 2, "'speed' matches no row or group"),
         ("interfaces --size 10", 2, "--size must be from 1,000 to 1,000,000"),
+        ("clients --sessions 1e12", 2, "MiB of memory"),
         ("plot no-such.json", 1, "no-such.json: No such file"),
         (f"plot {ROOT}/bench/results/scale.json", 1, "not the --json output of compare or"),
     ],

@@ -1,0 +1,1 @@
+"""What many clients cost: the loads and measurements of `python -m bench clients`."""
