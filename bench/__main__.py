@@ -18,6 +18,7 @@ COMMANDS = (
     *("micro", "audit-bytes", "backup", "shards", "plot"),
     *("overload", "secured"),
     *("clients", "regions"),
+    *("capacity", "share"),
 )
 
 try:

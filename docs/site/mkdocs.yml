@@ -90,6 +90,7 @@ nav:
       - Monitoring: monitoring.md
       - Web page: web.md
       - Audit log: audit.md
+      - Capacity planning: capacity.md
       - Performance: performance.md
   - Reference:
       - Python API: python-api.md

@@ -24,7 +24,8 @@ ALLOWED = {
     "raftlock.audit": {"raftlock_wire", "raftlock.locks"},
     "raftlock.client": {"raftlock_wire", "raftlock.transport"},
     "raftlock.telemetry": {"raftlock_wire"},
-    "raftlock.loadgen": {"raftlock_wire", "raftlock.client"},
+    "raftlock.planning": {"raftlock_wire", "raftlock.locks", "raftlock.replica", "raftlock.server"},
+    "raftlock.loadgen": {"raftlock_wire", "raftlock.client", "raftlock.planning"},
     "raftlock.replica": CORES,
     "raftlock.gateways": {
         "raftlock_wire",
@@ -57,6 +58,7 @@ ALLOWED = {
         "raftlock.audit",
         "raftlock.client",
         "raftlock.loadgen",
+        "raftlock.planning",
         "raftlock.replica",
         "raftlock.server",
         "raftlock.storage",
@@ -77,11 +79,13 @@ PURE = [
     "raftlock/storage",
     "raftlock/audit/segments",
     "raftlock/telemetry",
+    "raftlock/planning",
 ]
 ADAPTERS = {
     "storage/disk_os.py",
     "audit/segments/reader.py",
     "audit/segments/paths.py",
+    "planning/files.py",
     "telemetry/logs.py",
     "telemetry/exposition.py",
 }

@@ -21,7 +21,7 @@ from bench.commands import against, audit_bytes, expiry, scale, soak
 from bench.comparison import paired
 from bench.report.results import BenchError
 from bench.report.table import table
-from raftlock.audit.shipping.estimate import read_measured
+from raftlock.planning.files import read_audit_sizes
 from tests.unit.replica.simulated import run
 
 ROOT = Path(__file__).parents[3]
@@ -224,7 +224,7 @@ def test_micro_takes_every_kind_of_command_through_both_nodes(tmp_path: Path) ->
 
 
 def test_the_audit_estimate_uses_the_sizes_that_audit_bytes_measures(tmp_path: Path) -> None:
-    (stored,) = [one for one in read_measured() if one.batch == 1]
+    (stored,) = [one for one in read_audit_sizes() if one.batch == 1]
 
     found = audit_bytes.measure(tmp_path, batch=1, operations=4_000, seed=1)
 

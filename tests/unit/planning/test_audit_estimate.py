@@ -7,20 +7,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.shipping.estimate import (
-    PRICES,
-    Measured,
-    Prices,
-    Retention,
-    batch_at,
-    estimate,
-    read_measured,
-)
-from raftlock.cli.audit.estimate import Kept
 from raftlock.cli.main import main
+from raftlock.cli.plan.params import Kept
+from raftlock.planning.audit import Measured, Retention, batch_at, estimate
+from raftlock.planning.files import PRICES, read_audit_sizes
+from raftlock.planning.prices import StoragePrices
 
 HUNDRED = Measured(batch=100, raw_bytes=80, node_bytes=50, parquet_bytes=10)
-ROUND = Prices(
+ROUND = StoragePrices(
     node_gb_month=0.1, warm_gb_month=0.02, cold_gb_month=0.004, put_1000=0.0, move_1000=0.0
 )
 
@@ -55,7 +49,7 @@ def test_requests_are_counted_by_the_segments() -> None:
 
 def test_the_batch_size_follows_the_rate() -> None:
     """Higher rates use the sizes measured with more operations per log entry."""
-    assert [batch_at(rate, read_measured()).batch for rate in (1, 8_000, 66_667)] == [1, 10, 100]
+    assert [batch_at(rate, read_audit_sizes()).batch for rate in (1, 8_000, 66_667)] == [1, 10, 100]
 
 
 def test_the_command_prints_sizes_and_the_total() -> None:

@@ -1,20 +1,11 @@
-"""Estimates the audit log's size and monthly cost from `measured.toml` and `prices.toml`."""
+"""The audit log's size and monthly cost."""
 
-import math
-import tomllib
+from collections.abc import Sequence
 from dataclasses import dataclass, fields
-from pathlib import Path
-from typing import Any, Self
 
-MEASURED = Path(__file__).with_name("measured.toml")
-PRICES = Path(__file__).with_name("prices.toml")
-DAY_S = 86_400
-MONTH_DAYS = 30
+from raftlock.planning.prices import DAY_S, MONTH_DAYS, StoragePrices
+
 SEGMENT_SIZE = 64 << 20
-
-
-class BadPrices(ValueError):
-    """A price file is invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,43 +19,9 @@ class Measured:
     parquet_bytes: float
 
     def as_toml(self) -> str:
-        """Return this measurement as a table of `measured.toml`."""
+        """Return this measurement as a table of `audit_sizes.toml`."""
         lines = [f"{f.name} = {getattr(self, f.name)}" for f in fields(self)]
         return "\n[[batch]]\n" + "\n".join(lines) + "\n"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Prices:
-    """Prices in US dollars."""
-
-    node_gb_month: float
-    warm_gb_month: float
-    cold_gb_month: float
-    put_1000: float
-    move_1000: float
-
-    @classmethod
-    def of(cls, path: Path) -> Self:
-        """Read a price file. Raise BadPrices or OSError."""
-        try:
-            values: dict[str, Any] = tomllib.loads(path.read_text(encoding="utf-8-sig"))
-        except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-            raise BadPrices(f"{path}: {error}") from error
-        names = [f.name for f in fields(cls)]
-        unknown = sorted(values.keys() - names)
-        if unknown:
-            raise BadPrices(f"{path}: {unknown[0]!r} is not one of {', '.join(names)}")
-        for name in names:
-            value = values.get(name)
-            if (
-                isinstance(value, bool)
-                or not isinstance(value, int | float)
-                or not 0 <= value < math.inf
-            ):
-                raise BadPrices(
-                    f"{path}: {name} must be a price in dollars, 0 or more, got {value!r}"
-                )
-        return cls(**{name: float(values[name]) for name in names})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,32 +61,36 @@ class Estimate:
         return sum(tier.dollars for tier in self.tiers) + self.requests_dollars
 
 
-def read_measured(path: Path = MEASURED) -> list[Measured]:
-    """Return the measurements, one per batch size."""
-    values = tomllib.loads(path.read_text(encoding="utf-8"))
-    return [Measured(**one) for one in values["batch"]]
-
-
-def batch_at(rate: float, found: list[Measured]) -> Measured:
+def batch_at(rate: float, found: Sequence[Measured]) -> Measured:
     """Return the measurement for a rate, assuming one log entry per millisecond."""
     return min(found, key=lambda one: abs(one.batch - rate / 1_000))
 
 
 def estimate(
-    *, rate: float, measured: Measured, prices: Prices, retention: Retention, nodes: int
+    *,
+    rate: float,
+    measured: Measured,
+    prices: StoragePrices,
+    retention: Retention,
+    nodes: int,
+    shards: int = 1,
 ) -> Estimate:
-    """Return the sizes and costs for a mean rate in operations per second."""
-    a_day = rate * DAY_S
+    """Return the sizes and costs for shards of `nodes` nodes, each with a mean rate in operations per second."""
+    a_day = rate * DAY_S * shards
     node = measured.node_bytes * a_day * retention.node_days * nodes
     warm = measured.parquet_bytes * a_day * retention.warm_days
     cold = measured.parquet_bytes * a_day * retention.cold_days
     # A segment ends when it is full or its hour is over.
-    segments_a_day = max(24.0, measured.raw_bytes * a_day / SEGMENT_SIZE)
+    segments_a_day = max(24.0 * shards, measured.raw_bytes * a_day / SEGMENT_SIZE)
     moved = prices.move_1000 if retention.cold_days else 0.0
     requests = segments_a_day * MONTH_DAYS / 1_000 * (prices.put_1000 + moved)
     tiers = (
         _tier(
-            f"{nodes} nodes", retention.node_days, measured.node_bytes, node, prices.node_gb_month
+            f"{nodes * shards} nodes",
+            retention.node_days,
+            measured.node_bytes,
+            node,
+            prices.node_gb_month,
         ),
         _tier("warm", retention.warm_days, measured.parquet_bytes, warm, prices.warm_gb_month),
         _tier("cold", retention.cold_days, measured.parquet_bytes, cold, prices.cold_gb_month),

@@ -1,0 +1,1 @@
+"""`raftlock plan`: its options, its output and its calibration."""

@@ -1,0 +1,1 @@
+"""The capacity model behind `raftlock plan` and `raftlock audit estimate`. Only `files` does I/O."""
