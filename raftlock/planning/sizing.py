@@ -7,7 +7,7 @@ from itertools import count, product
 from raftlock.locks.store.size import LOCK_SIZE, SESSION_SIZE, SLOT_SIZE
 from raftlock.planning.constants import Constants
 from raftlock.planning.prices import GIB, Prices
-from raftlock.planning.usage import RENEWALS_PER_TTL, ShardLoad, usage
+from raftlock.planning.usage import ShardLoad, usage
 from raftlock.planning.workload import Workload
 from raftlock.replica.leader.table_limit import default_limit
 from raftlock.server.config.connection_limits import default_limits
@@ -80,12 +80,9 @@ class Machines:
 def limits_of(peak: ShardLoad, constants: Constants) -> list[Limit]:
     """Return a shard's limits, the tightest first."""
     loop_ms = usage(peak, constants).loop_share * 1_000
-    # A client that takes longer than what is left of its session or lease loses its locks.
-    ttl_s = min(peak.session_ttl_s, peak.renewed_ttl_s or math.inf)
-    spare_s = ttl_s * (1 - 1 / RENEWALS_PER_TTL)
     found = [
         Limit(name="CPU ms a second on the leader's event loop", used=loop_ms, allowed=LOOP_SHARE_MAX * 1_000),
-        Limit(name="ms for its clients to reconnect after a failover", used=peak.reconnect_s * 1_000, allowed=spare_s * 1_000),
+        Limit(name="ms for its clients to reconnect after a failover", used=peak.reconnect_s * 1_000, allowed=peak.reconnect_s_max * 1_000),
         Limit(name="locks", used=peak.locks, allowed=LOCKS_MAX),
     ]  # fmt: skip
     return sorted(found, key=lambda limit: -limit.share)
@@ -106,9 +103,9 @@ def shards_needed(workload: Workload, constants: Constants) -> int:
 def node_for(steady: ShardLoad, peak: ShardLoad, audit_bytes: float, constants: Constants) -> Node:
     """Return the size of a node that keeps so many bytes of audit log."""
     busy = usage(peak, constants)
-    cores = (
-        max(busy.leader_cores, busy.loop_share / LOOP_SHARE_MAX) + steady.rate * SHIPPING_US / 1e6
-    )
+    reconnecting = peak.reconnect_s / peak.reconnect_s_max
+    loop = max(busy.leader_cores, busy.loop_share / LOOP_SHARE_MAX, reconnecting)
+    cores = loop + steady.rate * SHIPPING_US / 1e6
     accounted = peak.locks * LOCK_SIZE + peak.clients * (SESSION_SIZE + SLOT_SIZE)
     # A follower holds two tables while it installs a snapshot.
     resident = (busy.memory_bytes + peak.locks * constants.memory.lock + SHIPPER_SIZE) / FILL_MAX

@@ -8,8 +8,6 @@ from raftlock_wire.limits import LOGGED_RENEWAL_TTL_MS_DEFAULT, SESSION_TTL_MS_D
 
 FRAMES_PER_CLIENT_S = 1_000
 """A client sends what accumulates within about a millisecond as one frame."""
-RENEW_REQUESTS_PER_CLIENT_S = 10
-"""It also gathers the renewals that fall due at about the same time."""
 RENEWALS_PER_TTL = 3
 """Clients renew a lease or a session after a third of its TTL."""
 HANDSHAKE_S = 0.0023
@@ -42,6 +40,12 @@ class ShardLoad:
     def reconnect_s(self) -> float:
         """Return how long a new leader takes to accept all clients."""
         return self.clients * HANDSHAKE_S
+
+    @property
+    def reconnect_s_max(self) -> float:
+        """Return what may be left of a session or lease at a failover. A later client loses its locks."""
+        ttl_s = min(self.session_ttl_s, self.renewed_ttl_s or math.inf)
+        return ttl_s * (1 - 1 / RENEWALS_PER_TTL)
 
     @property
     def renewals(self) -> float:
@@ -101,7 +105,7 @@ def usage(load: ShardLoad, constants: Constants) -> Usage:
 def _requests(load: ShardLoad) -> Work:
     """Return what clients send in a second."""
     frames = min(load.rate, load.clients * FRAMES_PER_CLIENT_S)
-    renew_requests = min(load.renewals, load.clients * RENEW_REQUESTS_PER_CLIENT_S)
+    renew_requests = min(load.renewals, load.clients * FRAMES_PER_CLIENT_S)
     logged_requests = renew_requests if load.logged_renewals else 0.0
     return Work(
         second=1,

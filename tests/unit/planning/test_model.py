@@ -54,9 +54,9 @@ def test_operations_cost_more_on_a_large_table():
 
 
 def test_renewals_cost_cpu_time_and_long_leases_also_fill_the_audit_log():
-    tied, short, long = plan(), plan(ttl_s=10), plan(ttl_s=60)
+    tied, short, long = plan(), plan(ttl_s=20), plan(ttl_s=60)
 
-    assert short.peak.renewals * short.shards == pytest.approx(1_200_000)
+    assert short.peak.renewals * short.shards == pytest.approx(600_000)
     assert short.shards > tied.shards
     assert short.audit.operations_a_day == pytest.approx(30_000 * 86_400)
     assert long.audit.operations_a_day == pytest.approx(230_000 * 86_400)
@@ -108,7 +108,8 @@ def test_more_shards_do_not_help_clients_that_use_all_of_them():
     with pytest.raises(TooLarge, match=r"even with 64 shards.*reconnect"):
         plan(clients=100_000)
 
-    assert plan(clients=100_000, shards_per_client=1).shards == 35
+    keyed = plan(clients=100_000, shards_per_client=1)
+    assert (keyed.shards, keyed.node.cores) == (35, 1)
 
 
 @pytest.mark.parametrize(
