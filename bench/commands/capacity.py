@@ -7,7 +7,7 @@ Each check is planned from its rate, locks and clients alone, with the trials of
 The target is an error of at most 25%. The constants that are written come from all trials.
 
 Failover times, and the memory of sessions, connections and leases, come from the stored results of
-`failover` and `scale`.
+`failover`, `clients` and `scale`.
 """
 
 import argparse
@@ -37,7 +37,6 @@ from raftlock.planning.constants import Constants, Memory, Work
 from raftlock.planning.files import CONSTANTS, constants_toml, read_audit_sizes, read_constants
 from raftlock.planning.fit import Sample, best_slowdown, fit
 from raftlock.planning.usage import ShardLoad, usage
-from raftlock.server.config.connection_limits import TLS_SIZE
 
 RESULTS = Path(__file__).parents[1] / "results"
 TARGET = 0.25
@@ -191,6 +190,9 @@ def calibrated(found: dict[Stage, Found]) -> Constants:
     paired = [*found[LARGE_TABLE].small, *found[LARGE_TABLE].large]
     samples = [one for each in found.values() for one in each.small] + found[LARGE_TABLE].large
     line = linear_regression([s.locks for s in paired], [s.memory_bytes for s in paired])
+    ways = _stored("clients")["ways"]
+    # A leader's bytes for each client, with its session.
+    session, plain, secure = (max(0, ways[way]["bytes"][0]) for way in ("shared", "own", "tls"))
     faults = _stored("failover-loaded")["systems"]["raftlock"]
     known = replace(
         read_constants(),
@@ -200,9 +202,9 @@ def calibrated(found: dict[Stage, Found]) -> Constants:
             base=max(0.0, line.intercept),
             lock=max(0.0, line.slope),
             lease=each("renewed", 1_000_000) - each("locks", 1_000_000),
-            session=each("sessions", 100_000),
-            connection=each("connections", 10_000),
-            tls=TLS_SIZE,
+            session=session,
+            connection=max(0, plain - session),
+            tls=max(0, secure - plain),
         ),
     )
     about = machine()
