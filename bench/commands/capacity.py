@@ -234,7 +234,10 @@ def check(trial: Trial, stage: Found, constants: Constants) -> dict[str, Any]:
         "client_bytes": (planned.client_bytes / rate, found.client_bytes / rate),
         "peer_bytes": (planned.peer_bytes / rate, found.peer_bytes / rate),
         "wal_bytes": (planned.wal_bytes / rate, found.wal_bytes / rate),
-        "audit_bytes": (batch_at(rate, read_audit_sizes()).node_bytes, stage.audit_bytes),
+        "audit_bytes": (
+            batch_at(rate, read_audit_sizes(), planned.entries).node_bytes,
+            stage.audit_bytes,
+        ),
     }
     return {
         "rate": round(rate),

@@ -14,7 +14,6 @@ from raftlock.planning.files import read_basis
 from raftlock.planning.plan import Plan, make_plan
 
 SHORT = "**These figures are of a shortened run, and mean little.**\n\n"
-TARGET_DOLLARS, REFERENCE_DOLLARS = 2_000, 9_400
 LEAN: dict[str, Any] = {"zones": 1, "retention": Retention(node_days=1)}
 VARIANTS: dict[str, dict[str, Any]] = {
     "none": {},
@@ -66,15 +65,11 @@ def sections() -> dict[str, str]:
         [f"`{flags_of(way)}`" if way.changes else "none", *_cells(way)]
         for way in ways_to_connect(replace(load, clients=2_000_000, regions=3), basis)
     ]
-    verdict = "meets" if plan.bill.total < TARGET_DOLLARS else "**misses**"
     checked, shared = _document("capacity"), _document("share")
     checks, one_shard = checked["results"]["checks"], shared["results"]
     return {
         "plan-example": f"```text\n{summary(plan)}\n```",
-        "plan-variants": f"{table(('Further options', *heads), variants)}\n\n"
-        f"With the default options, {dollars(plan.bill.total)} a month {verdict} raftlock's target of {dollars(TARGET_DOLLARS)} "
-        f"for this load. A design with etcd, Redis, PostgreSQL and application servers was estimated at {dollars(REFERENCE_DOLLARS)}, "
-        "which also covers load balancers, monitoring and backups.",
+        "plan-variants": table(("Further options", *heads), variants),
         "plan-clients": table(("Further options", *heads), ways),
         "plan-accuracy": SHORT * (checked["options"]["scale"] != 1)
         + f"{table(*capacity.rows_of(checks))}\n\n{capacity.summary(checks)} {_machine(checked)}",

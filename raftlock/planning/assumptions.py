@@ -98,7 +98,7 @@ def _prices(plan: Plan, basis: Basis) -> list[str]:
     prices = ", ".join(f"{name} {value:g}" for name, value in asdict(basis.prices).items())
     return [
         f"{charged} Each frame travels in its own packet, with {PACKET_OVERHEAD} bytes of headers.",
-        "The audit tiers are full (--retention), with the record sizes of `raftlock audit estimate`. Load balancers, a Kubernetes control plane, backups, monitoring and "
+        "The audit tiers are full (--retention), with the record sizes of `raftlock audit estimate` for the expected batches. Load balancers, a Kubernetes control plane, backups, monitoring and "
         "traffic to the internet are not included.",
         f"Prices in dollars (--prices): {prices}.",
     ]

@@ -1,5 +1,6 @@
 """The audit log's size and monthly cost."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 
@@ -61,9 +62,10 @@ class Estimate:
         return sum(tier.dollars for tier in self.tiers) + self.requests_dollars
 
 
-def batch_at(rate: float, found: Sequence[Measured]) -> Measured:
-    """Return the measurement for a rate, assuming one log entry per millisecond."""
-    return min(found, key=lambda one: abs(one.batch - rate / 1_000))
+def batch_at(rate: float, found: Sequence[Measured], entries_per_s: float = 1_000) -> Measured:
+    """Return the measurement whose batches are nearest in size to those of a rate."""
+    batch = max(1, rate / max(1, entries_per_s))
+    return min(found, key=lambda one: abs(math.log(one.batch / batch)))
 
 
 def estimate(

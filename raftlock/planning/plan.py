@@ -100,7 +100,7 @@ def make_plan(workload: Workload, basis: Basis) -> Plan:
     records = steady.rate + steady.logged_renewals
     audit = estimate(
         rate=records,
-        measured=batch_at(records, basis.audit_sizes),
+        measured=batch_at(records, basis.audit_sizes, steady_usage.entries),
         prices=prices,
         retention=workload.retention,
         nodes=workload.nodes,

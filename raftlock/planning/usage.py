@@ -68,6 +68,8 @@ class Usage:
     leader_cores: float
     """That, plus the cost of log entries, which falls as the load leaves less time for them."""
     follower_cores: float
+    entries: float
+    """Log entries."""
     memory_bytes: float
     """Of the leader."""
     client_bytes: float
@@ -91,6 +93,7 @@ def usage(load: ShardLoad, constants: Constants) -> Usage:
         loop_share=loop_share,
         leader_cores=constants.leader_cpu_us.times(as_leader(cpu_work, load.nodes)) / 1e6,
         follower_cores=constants.follower_cpu_us.times(cpu_work) / 1e6,
+        entries=entries,
         memory_bytes=each.base
         + load.locks * (each.lock + (each.lease if load.renewed_ttl_s else 0))
         + load.clients * (each.session + each.connection + (each.tls if load.tls else 0)),

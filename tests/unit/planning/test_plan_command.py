@@ -131,7 +131,8 @@ def test_one_price_file_serves_both_commands(plan, tmp_path, encoding):
     new.write_text(OLD_PRICES + "core_month = 0\nmemory_gib_month = 0\n")
 
     for file in (old, new):
-        words = ("--ops-per-second", "2k", "--prices", str(file), "--json")
+        # At this rate both expect one operation in each log entry.
+        words = ("--ops-per-second", "20", "--prices", str(file), "--json")
         found = values(plan(*words))
         audit = values(CliRunner().invoke(main, ["audit", "estimate", *words]))
 
