@@ -110,7 +110,8 @@ def _main(
         opening = [open_all(endpoint, lambda _: _Idler(), part, tls, key) for part in parts]
         clients = list(chain.from_iterable(await asyncio.gather(*opening)))
         pipe.send(0)
-        every_s, beating = None, None
+        every_s: float | None = None
+        beating = None
         while True:
             earlier, every_s = every_s, await asyncio.to_thread(pipe.recv)
             if every_s != earlier:

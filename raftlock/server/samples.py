@@ -17,6 +17,7 @@ from raftlock.server.etcd.supervisor import GatewaySupervisor
 from raftlock.server.identity.gate import TokenGate
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.certificates import Certificates
+from raftlock.server.runtime.rlimit import Descriptors
 from raftlock.telemetry.counters import EVENTS, Counters
 from raftlock.telemetry.exposition import Samples, Value
 from raftlock.version import package_version
@@ -33,6 +34,7 @@ class MeteredNode(Protocol):
     """The parts of a node that have metrics."""
 
     meter: Meter
+    descriptors: Descriptors
     certificates: Certificates
     reloader: Reloader
     tokens: TokenGate
