@@ -202,6 +202,6 @@ async def fetch_map(address: str, timeout_s: float) -> ShardMap | None:
     except OSError, TimeoutError, RaftlockError:
         return None
     finally:
-        connection.hello.cancel()
+        connection.close()
         connection.abort()
     return shard_map(welcome)

@@ -129,7 +129,9 @@ class Connection(asyncio.Protocol):
         """Close the connection gracefully."""
         if self._transport is not None:
             self._transport.close()
-        if self.hello.done() and not self.hello.cancelled():
+        # Nobody awaits the hello any more, and asyncio would log its error as never retrieved.
+        self.hello.cancel()
+        if not self.hello.cancelled():
             self.hello.exception()
 
 

@@ -306,7 +306,6 @@ class Link:
                 continue
             finally:
                 if self.wire is not wire:
-                    wire.hello.cancel()
                     wire.close()
                     wire.abort()
 

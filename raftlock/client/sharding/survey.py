@@ -87,6 +87,5 @@ async def _ask(
     except OSError, WireError, Unavailable, Refused:
         return None
     finally:
-        wire.hello.cancel()
         wire.close()
         wire.abort()
