@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import gc
 import multiprocessing
+import socket
 import ssl
 from collections.abc import Iterator
 from itertools import chain
@@ -20,13 +21,15 @@ from bench.clients.pacing import paced
 from bench.loads.idle import SESSION_TTL_MS
 from bench.report.results import BenchError
 from bench.stats.rounds import shares
-from raftlock.loadgen.connection import LeanConnection, open_all
+from raftlock.client.arguments import host_and_port
+from raftlock.loadgen.connection import LeanConnection
 from raftlock.server.runtime.rlimit import raise_file_limit
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
 OPENERS = 32
-"""Connections that are being made at one time."""
+"""Connections that are made at one time, each from an address of its own. One address has ports for
+28,000, and the kernel takes a millisecond to find each of the second half."""
 _KEEP_ALIVE, _OK, _ROUTES_LOST = int(Op.KEEP_ALIVE), int(Status.OK), int(Event.ROUTES_LOST)
 
 
@@ -105,9 +108,24 @@ def _main(
     gc.disable()
     tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
 
+    async def connect(source: str, number: int) -> list[_Idler]:
+        loop, clients = asyncio.get_running_loop(), [_Idler() for _ in range(number)]
+        host, port = host_and_port(endpoint)
+        for client in clients:
+            client.access_key = key
+            sock = socket.socket()
+            sock.setblocking(False)
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_BIND_ADDRESS_NO_PORT, 1)
+            sock.bind((source, 0))
+            await loop.sock_connect(sock, (host, port))
+            name = host if tls else None
+            await loop.create_connection(lambda: client, sock=sock, ssl=tls, server_hostname=name)  # noqa: B023
+        await asyncio.gather(*(client.opened for client in clients))
+        return clients
+
     async def serve() -> None:
         parts = shares(count, min(count, OPENERS))
-        opening = [open_all(endpoint, lambda _: _Idler(), part, tls, key) for part in parts]
+        opening = [connect(f"127.0.0.{2 + n}", part) for n, part in enumerate(parts)]
         clients = list(chain.from_iterable(await asyncio.gather(*opening)))
         pipe.send(0)
         every_s: float | None = None

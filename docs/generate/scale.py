@@ -79,6 +79,7 @@ def _clients() -> dict[str, str]:
             ],
             [*cores, memory],
         ),
+        "two-million-sessions": _two_million_sessions(),
         "clients-failover": table(
             [
                 "`kill -9` of the leader with",
@@ -90,6 +91,21 @@ def _clients() -> dict[str, str]:
             gaps,
         ),
     }
+
+
+def _two_million_sessions() -> str:
+    results = _document("clients-2m")["results"]
+    shared, failover = results["ways"]["shared"], results["failover"]["sessions"]
+    leader_gb, *followers_gb = (size / 1e9 for size in shared["peak_rss"])
+    rows = [
+        [f"Opening {shared['clients']:,} sessions", f"{_figure(shared['opened_s'])} s"],
+        ["Peak RSS, leader / follower", f"{leader_gb:.1f} / {max(followers_gb):.1f} GB"],
+        ["Longest stall", f"{failover['longest_stall_ms']} ms"],
+        ["Gap after `kill -9` of the leader", f"{failover['gap_ms']} ms"],
+        ["Attaching all of them to the new leader", f"{_figure(failover['settled_s'])} s"],
+        ["Sessions lost, and other errors", str(sum(results["errors"].values()))],
+    ]
+    return table(["What", "Result"], rows)
 
 
 def _cut(cut: Result) -> dict[str, str]:
