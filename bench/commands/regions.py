@@ -37,6 +37,8 @@ CLIENT_PORT, PEER_PORT = 7401, 7411
 """Every port is free in a new namespace."""
 LOADS = ("closed_1000", "pipelined")
 LOSS = 0.01
+MOVE_S = 3.0
+"""The time for clients, which start at a random node, to move to the leader."""
 PATIENCE_S = 90.0
 
 type Result = dict[str, Any]
@@ -88,16 +90,14 @@ class Trial:
     def __init__(self, network: WideArea, endpoints: list[str]) -> None:
         self._network, self._regions, self._endpoints = network, network.regions, endpoints
         self._seen = Observations()
-        # A client lists its own region's node first.
-        self._residents = [
-            Resident(str(n), endpoints[n:] + endpoints[:n], self._seen) for n in range(3)
-        ]
+        self._residents = [Resident(str(n), endpoints, self._seen) for n in range(3)]
 
     async def run(self, options: argparse.Namespace) -> Result:
         await self._preferred_leads()
         for region, resident in zip(self._regions, self._residents, strict=True):
             region.run(resident.live())
             await self._answered(resident, time.monotonic())
+        await asyncio.sleep(MOVE_S)
         term, home, seconds = await self._term(), self._regions[0], options.seconds
         results: Result = {"timeouts": TIMEOUTS}
         results["latency"] = {

@@ -114,6 +114,7 @@ class Calls:
         self._attempts: dict[int, Call] = {}
         self._next_id = 1
         self.connected = False
+        self._holds_back = False
         self._heard_us = self._arriving_us = 0
         self.silent = False
         """Whether an attempt timed out with nothing at all received since it was sent.
@@ -205,7 +206,7 @@ class Calls:
     def _can_send(self, ask: Call) -> bool:
         """Return whether an attempt could be sent now."""
         carried = not ask.session or ask.session in self._attached
-        return self.connected and not ask.parked and carried
+        return self.connected and not (ask.parked or self._holds_back) and carried
 
     def _due_us(self, ask: Call) -> int | None:
         """Return the earliest of the call's timeout, its attempt's timeout and its next retry."""
@@ -295,6 +296,12 @@ class Calls:
         """Handle a new connection, which has no session attached yet."""
         self.connected = True
         self.round_trip_us = ATTEMPT_TIMEOUT_US
+        for ask in self._asks:
+            self._reschedule(ask)
+
+    def hold_back(self, *, holds: bool) -> None:
+        """Stop or resume sending attempts, so that those in flight can finish before a move."""
+        self._holds_back = holds
         for ask in self._asks:
             self._reschedule(ask)
 

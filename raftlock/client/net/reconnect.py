@@ -54,7 +54,10 @@ SHUTDOWN_TIMEOUT_S = 0.5
 WAKE_UP_S = 0.5
 """The longest interval between readings of the client's clock while any deadline is pending."""
 QUIET_WAIT_S = 0.3
-"""How long a connection with a new token waits for a moment without a request in flight."""
+"""How long a change of connection waits for a moment without a request in flight."""
+FAR_US = 30_000
+"""If no response is faster than this, a busy client pauses to move to the leader. It would otherwise
+never be idle, and pay for the detour through another region with every request."""
 
 _NO_KEY = "access_key"
 """The entry of `failures` that is about no endpoint."""
@@ -377,13 +380,26 @@ class Link:
             if now - leader_checked_at >= FOLLOW_LEADER_S:
                 leader_checked_at = now
                 leader = self._core.wants_node
-                is_free = not self._core.asking.awaits_answer
+                is_far = FAR_US < self._core.asking.round_trip_us < QUIET_WAIT_S * 1e6
                 if (
-                    is_free
+                    (is_far or not self._core.asking.awaits_answer)
                     and leader
                     and (leader in self._endpoints or self._scout.has_reached(leader))
+                    and await self._drain()
                 ):
                     return leader
+
+    async def _drain(self) -> bool:
+        """Hold back new requests briefly. Return whether those in flight were answered meanwhile."""
+        asking = self._core.asking
+        if asking.awaits_answer:
+            asking.hold_back(holds=True)
+            try:
+                await self._quiet()
+            finally:
+                asking.hold_back(holds=False)
+                self.flush()
+        return not asking.awaits_answer
 
     def _received(self, payload: bytes) -> None:
         """Pass a frame to the core."""
