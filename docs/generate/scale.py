@@ -96,6 +96,7 @@ def _clients() -> dict[str, str]:
 def _two_million_sessions() -> str:
     results = _document("clients-2m")["results"]
     shared, failover = results["ways"]["shared"], results["failover"]["sessions"]
+    connected = results["failover"]["connections"]
     leader_gb, *followers_gb = (size / 1e9 for size in shared["peak_rss"])
     rows = [
         [f"Opening {shared['clients']:,} sessions", f"{_figure(shared['opened_s'])} s"],
@@ -103,6 +104,10 @@ def _two_million_sessions() -> str:
         ["Longest stall", f"{failover['longest_stall_ms']} ms"],
         ["Gap after `kill -9` of the leader", f"{failover['gap_ms']} ms"],
         ["Attaching all of them to the new leader", f"{_figure(failover['settled_s'])} s"],
+        [
+            f"The gap with {connected['clients']:,} connections instead",
+            f"{connected['gap_ms']:,} ms",
+        ],
         ["Sessions lost, and other errors", str(sum(results["errors"].values()))],
     ]
     return table(["What", "Result"], rows)
