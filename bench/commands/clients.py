@@ -44,7 +44,7 @@ WAYS = {
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--connections", type=count, default=10_000, help="on each node")
-    parser.add_argument("--sessions", type=count, default=300_000, help="on shared connections")
+    parser.add_argument("--sessions", type=count, default=100_000, help="on shared connections")
     add_seconds(parser, 3.0)
 
 
