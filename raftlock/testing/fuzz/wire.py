@@ -81,6 +81,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (29, 29, 2, 1, "kernel update"),
     (30, 30, "192.0.2.4:7411"),
     (31, 31, ""),
+    (60, 60, 1, "c" * 32, "d" * 32, "its disks are lost"),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(
@@ -297,6 +298,10 @@ def _first_seeds() -> list[bytes]:
             handshake.PledgeAsk(),
             handshake.PledgeTell("1=h:1", cluster, 7),
             handshake.BootstrapDone(True, ""),
+            handshake.ShardAsk(b"report"),
+            handshake.ShardTell(b""),
+            handshake.RouteAsk(cluster, cluster),
+            handshake.RouteAnswer(""),
             handshake.AuditAsk(NodeId(1), "1" * 32, NodeId(2), cluster, 0, 7, 0),
             handshake.AuditPart(1, 300, b"RLAUDIT1"),
             None,

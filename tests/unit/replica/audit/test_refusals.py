@@ -40,7 +40,7 @@ def test_a_refused_hello_is_told_in_words(
     """No tuple of Python's, and a reason of the table."""
     clients = Clients(node_id=NodeId(1), cluster_id=CLUSTER_ID, outbox=Outbox())
     origin = ClientConnection(node=NO_NODE, conn_id=1, principal="", address="a:1")
-    answer = clients.hello(origin, decode_frame(pack(requests)), members_of(3))
+    answer = clients.hello(origin, decode_frame(pack(requests)), members_of(3), None)
 
     assert refused_hello(origin, answer) == (reason, f"the hello was refused: {words}")
     assert reason in CLIENT_REASONS
