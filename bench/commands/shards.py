@@ -1,8 +1,8 @@
 """The nodes' CPU time per operation with 1, 2 and 4 shards, at the same total rate.
 
-Each shard has three nodes, and all of them share this machine, so this shows a cost and no speed-up. Beside each set
-runs one unsharded cluster at a single shard's rate. If that costs the same, the difference comes from smaller batches
-and not from sharding itself.
+Each shard has three nodes, and all of them share this machine, so this shows a cost and no speed-up. Once the
+cores are full, batches grow and hide part of that cost. So one unsharded cluster is also run at a single shard's
+rate, which shows what each shard uses when it has the machine to itself.
 """
 
 import argparse
@@ -25,15 +25,13 @@ from raftlock.loadgen.load import find_leader, stem_on
 CONNECTIONS = 2
 """To each shard."""
 WARM_UP_S = 1.0
-IDLE_S = 1.0
 ENTRIES = "raftlock_entries_applied_total"
 COLUMNS = {
     "shards": "Shards",
     "us_per_operation": "CPU µs per operation",
     "operations_per_entry": "Operations per log entry",
     "us_per_entry": "CPU µs per log entry",
-    "idle_percent": "Idle, % of a core",
-    "unsharded_us": "Unsharded at one shard's rate, µs",
+    "unsharded_us": "One shard's rate on a cluster alone, µs",
 }
 
 
@@ -69,9 +67,7 @@ def medians(rounds: list[dict[str, float]]) -> dict[str, Any]:
 async def measure(clusters: list[LocalCluster], rate: float, seconds: float) -> dict[str, float]:
     pids = await node_pids([endpoint for one in clusters for endpoint in one.endpoints])
     await load(clusters, rate, WARM_UP_S)
-    idle, busy = CpuMeter(pids), CpuMeter(pids)
-    with idle:
-        await asyncio.sleep(IDLE_S)
+    busy = CpuMeter(pids)
     entries = -applied_entries(clusters)
     with busy:
         operations = await load(clusters, rate, seconds)
@@ -80,7 +76,6 @@ async def measure(clusters: list[LocalCluster], rate: float, seconds: float) -> 
         "us_per_operation": busy.used_s * 1e6 / operations,
         "operations_per_entry": operations / entries,
         "us_per_entry": busy.used_s * 1e6 / entries,
-        "idle_percent": idle.used_s / IDLE_S * 100,
     }
 
 

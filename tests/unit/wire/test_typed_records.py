@@ -196,6 +196,9 @@ def test_a_member_has_the_fields_of_its_table() -> None:
     """It is what MEMBERS returns."""
     assert answers.MemberInfo.__struct_fields__ == tuple(field.name for field in DOCUMENT.member)
     assert f"`[{', '.join(answers.Period.__struct_fields__)}]`" in document.PATH.read_text()
+    appended = answers.ShardPeriod.__struct_fields__[len(answers.Period.__struct_fields__) :]
+    sentence = "appends `{}` (nil if unknown), and the `{}` and `{}` at".format(*appended)
+    assert sentence in document.PATH.read_text()
 
 
 def test_a_goodbye_has_the_fields_of_its_row() -> None:
@@ -218,6 +221,7 @@ def test_every_record_is_compared_with_the_document() -> None:
         answers.Forcing,
         answers.MemberInfo,
         answers.Period,
+        answers.ShardPeriod,
         answers.Goodbye,
     }
 
