@@ -4,7 +4,7 @@ All nodes must apply a log identically, so new behaviour takes effect only from 
 logged SetVersion. A version stays here as long as a log or a snapshot of it may have to be read.
 """
 
-KNOWN = (1, 6, 7, 8, 9, 10)
+KNOWN = (1, 6, 7, 8, 9, 10, 11)
 """A new cluster starts at 1. No release has written 2 to 5."""
 
 OWNERS_SINCE = 6
@@ -28,6 +28,8 @@ SHARDS_SINCE = 10
 MANY_SESSIONS_SINCE = 10
 """`sessions_max` may exceed FEW_SESSIONS_MAX, and is raised if it was left at that."""
 FEW_SESSIONS_MAX = 1_000_000
+SHORT_WAITS_SINCE = 11
+"""A waiter that was queued a moment ago gets a grant instead of an offer."""
 
 
 class UnknownCommand(Exception):
