@@ -7,22 +7,19 @@ import subprocess
 import time
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 
-from bench.harness.process import program
 from raftlock.client import AsyncClient, Client, QuotaExceeded
 from raftlock.replica.admission.authorization import digest_of
 from tests.e2e.conftest import Cluster
+from tests.e2e.test_javascript import installed  # noqa: F401
 from tests.e2e.test_tls import raftlock
 from tests.etcd.api import Json
 from tests.etcd.clusters import Raftlock, eventually
-from tests.tools import unavailable
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("quotas")]
 
-JAVASCRIPT = Path(__file__).parents[2] / "wire/clients/javascript"
 QUOTAS = {
     "python": "locks = 1\nttl_ms = 20000",
     "python-rate": "requests_per_second = 1",
@@ -81,7 +78,7 @@ def test_python_waits_for_the_rate(served):
                 assert lock.token
 
 
-def test_javascript_names_the_quota(served):
+def test_javascript_names_the_quota(served, installed):  # noqa: F811
     script = """
         import { Client } from "./src/index.js";
         await using client = new Client({ endpoints: [process.argv[1]], accessKey: "javascript" });
@@ -91,9 +88,8 @@ def test_javascript_names_the_quota(served):
           console.log((await client.get("j/1")).name);
         });
     """
-    node = program("node") or unavailable("Node is not installed")
-    command = [node, "--input-type=module", "--eval", script, served.native.endpoint(3)]
-    lines = subprocess.check_output(command, cwd=JAVASCRIPT, text=True, timeout=60).splitlines()
+    command = ["node", "--input-type=module", "--eval", script, served.native.endpoint(3)]
+    lines = subprocess.check_output(command, cwd=installed, text=True, timeout=60).splitlines()
 
     assert lines[0].startswith("QuotaExceeded principal_locks 1 ")
     assert (lines[0].endswith("quota locks = 1"), lines[1]) == (True, "j/1")
