@@ -9,7 +9,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-ci coverage test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -70,8 +70,8 @@ coverage: $(STAMP) ## Check that the quick tests of the pure cores cover 95% of 
 	@$(BIN)/coverage report --fail-under 95 --skip-covered \
 	  --include 'raftlock/raft/*,raftlock/locks/*,raftlock/storage/*,wire/raftlock_wire/*'
 
-test-ci: $(STAMP) ## Run all tests except those that `make coverage` runs
-	@$(PYTEST) --hypothesis-profile full $(addprefix --skip-quick-in=,$(CORE_TESTS))
+test-rest: $(STAMP) ## After `make test`: run what it left out or skipped, and the property tests at full size
+	@$(PYTEST) --hypothesis-profile full --skip-passed
 
 test-oldest: $(STAMP) ## Run all tests with the oldest libraries that pyproject.toml allows
 	@rm -rf $(VENV)/oldest

@@ -4,7 +4,6 @@ import gc
 import os
 import signal
 from collections import Counter
-from pathlib import Path
 
 import pytest
 
@@ -12,6 +11,8 @@ from raftlock.locks.store import grants
 from tests.properties import register_profiles
 
 register_profiles()
+
+PASSED = "raftlock/passed"
 
 # `make helm-test` runs these. They need a Kubernetes control plane and a container engine.
 collect_ignore = ["helm"]
@@ -38,24 +39,29 @@ for name in [name for name in os.environ if name.startswith("RAFTLOCK_")]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the option with which CI runs no test twice."""
     parser.addoption(
-        "--skip-quick-in",
-        action="append",
-        default=[],
-        metavar="FOLDER",
-        help="in FOLDER, run only the slow tests and the property tests",
+        "--skip-passed",
+        action="store_true",
+        help="leave out what passed in the previous run, except the property tests",
     )
+
+
+def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
+    """Record the tests that passed, for --skip-passed."""
+    if hasattr(config, "cache") and not hasattr(config, "workerinput"):
+        passed = terminalreporter.stats.get("passed", ())
+        config.cache.set(PASSED, [report.nodeid for report in passed])
 
 
 # Last, because Hypothesis marks the property tests in the same hook.
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Check the collected tests, and apply --skip-quick-in."""
+    """Check the collected tests, and apply --skip-passed."""
     refuse_shared_ids(items)
-    folders = tuple(f"{Path(folder).resolve()}{os.sep}" for folder in config.option.skip_quick_in)
+    passed = set(config.cache.get(PASSED, ()) if config.option.skip_passed else ())
     kept, dropped = [], []
     for item in items:
-        is_quick = not (item.get_closest_marker("slow") or item.get_closest_marker("hypothesis"))
-        (dropped if is_quick and str(item.path).startswith(folders) else kept).append(item)
+        is_done = item.nodeid in passed and not item.get_closest_marker("hypothesis")
+        (dropped if is_done else kept).append(item)
     config.hook.pytest_deselected(items=dropped)
     items[:] = kept
 

@@ -1,5 +1,6 @@
-"""`make test-ci` must leave out only what `make coverage` runs."""
+"""`make test-rest` must leave out only what `make test` has passed."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,8 @@ from hypothesis import given, strategies
 
 def test_quick(): ...
 
+def test_skipped(): pytest.skip()
+
 @pytest.mark.slow
 def test_slow(): ...
 
@@ -18,19 +21,16 @@ def test_property(value): ...
 """
 
 
-def test_skip_quick_in_keeps_slow_tests_property_tests_and_other_folders(tmp_path):
+def test_skip_passed_keeps_slow_skipped_and_property_tests(tmp_path):
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = slow\n")
-    for folder in ("core", "core2"):
-        (tmp_path / folder).mkdir()
-        (tmp_path / folder / f"test_{folder}.py").write_text(TESTS)
-    options = ("-p", "tests.conftest", "-o", f"pythonpath={Path(__file__).parents[2]}")
+    (tmp_path / "test_it.py").write_text(TESTS)
+    conftest = ("-p", "tests.conftest", "-o", f"pythonpath={Path(__file__).parents[2]}")
 
-    listed = subprocess.run(
-        [sys.executable, "-m", "pytest", *options, "--collect-only", "-q", "--skip-quick-in=core"],
-        cwd=tmp_path, capture_output=True, text=True, check=True,
-    ).stdout  # fmt: skip
+    def run(*options):
+        command = [sys.executable, "-m", "pytest", "-q", *conftest, *options]
+        return subprocess.check_output(command, cwd=tmp_path, text=True)
 
-    assert ("core/test_core.py::test_quick" in listed, "5/6 tests collected" in listed) == (
-        False,
-        True,
-    )
+    run("-m", "not slow")
+    listed = run("--collect-only", "--skip-passed")
+
+    assert re.findall(r"::test_(\w+)", listed) == ["skipped", "slow", "property"]
