@@ -5,7 +5,7 @@ holders and waiters are kept in memory. An episode that began before the first r
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from raftlock.audit.query.rows import Row
@@ -27,6 +27,9 @@ UNKNOWN = "unknown"
 OPEN = ""
 """Still in progress at the last record."""
 
+CHANGES_MAX = 20
+"""The forcings, and the other changes, that a hold lists: the earliest ones and the latest."""
+
 _ENDS = {
     "its session ended": SESSION_ENDED,
     "its client closed it": SESSION_ENDED,
@@ -46,6 +49,20 @@ class Force:
     address: str
     reason: str
     when: str
+
+    @property
+    def effect(self) -> str:
+        """Return what it did, in words."""
+        return "force-released" if self.when == "now" else "renewals blocked"
+
+
+@dataclass(slots=True, kw_only=True)
+class Change:
+    """A new TTL or new metadata."""
+
+    time: str
+    ttl_ms: int | None = None
+    metadata: dict[str, str] | None = None
 
 
 @dataclass(slots=True, kw_only=True)
@@ -91,13 +108,29 @@ class Holding(Claimed):
     reason: str = ""
     ended_by: str | None = None
     """The address of the client that released or force-released it."""
-    forced: Force | None = None
+    forcings: list[Force] = field(default_factory=list)
+    changes: list[Change] = field(default_factory=list)
+    omitted: int = 0
+    """Forcings and changes beyond CHANGES_MAX."""
     renewals: int = 0
     """A lower bound: logged renewals, plus those that a leader counted and reported."""
     refused: int = 0
     """Acquires refused with HELD while this was the oldest grant."""
     metadata: dict[str, str] | None = None
     """What its metadata was last changed to, if it was changed."""
+
+    @property
+    def forced(self) -> Force | None:
+        """Return the forcing that ended the hold, or else the one that blocked its renewals."""
+        ending = (force for force in self.forcings if force.when == "now")
+        return next(ending, self.forcings[0] if self.forcings else None)
+
+    def note[Event](self, events: list[Event], event: Event) -> None:
+        """Append to `forcings` or `changes`."""
+        if len(events) == CHANGES_MAX:
+            events.pop()
+            self.omitted += 1
+        events.append(event)
 
     def take_up(self) -> None:
         """Count an offer as a hold from its start, since a client may enter on it at once (P8)."""
@@ -229,23 +262,29 @@ class LockHistory:
 
     def _change_ttl(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._grant_of(row).ttl_ms = row.get("ttl_ms")
+            grant = self._grant_of(row)
+            grant.ttl_ms = row.get("ttl_ms")
+            grant.note(grant.changes, Change(time=row["time"], ttl_ms=grant.ttl_ms))
         yield from ()
 
     def _change_metadata(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._grant_of(row).metadata = row.get("metadata", {})
+            grant = self._grant_of(row)
+            grant.metadata = row.get("metadata", {})
+            grant.note(grant.changes, Change(time=row["time"], metadata=grant.metadata))
         yield from ()
 
     def _force(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._grant_of(row).forced = Force(
+            force = Force(
                 time=row["time"],
                 by=row.get("principal") or "",
                 address=row.get("address") or "",
                 reason=row.get("reason") or "",
                 when=row.get("when") or "",
             )
+            grant = self._grant_of(row)
+            grant.note(grant.forcings, force)
         yield from ()
 
     def _release(self, row: Row) -> Iterator[Episode]:

@@ -160,12 +160,20 @@ def _episodes(logs: Logs, name: str, *, of_keys: bool) -> Iterator[Episode | Key
 def to_json(episode: Episode | KeyLife) -> dict[str, object]:
     """Return an episode's JSON form, without empty fields."""
     kind = "key" if isinstance(episode, KeyLife) else "waited"
-    values = asdict(episode)
+    values = asdict(episode, dict_factory=_without_empty)
     if isinstance(episode, Holding):
         del values["taken_up"]
+        if episode.forced:
+            values["forced"] = asdict(episode.forced)
+        if not episode.omitted:
+            del values["omitted"]
         kind = "held" if episode.taken_up else "offered"
     values["end"] = episode.end or "open"
-    return {"what": kind, **{name: v for name, v in values.items() if v is not None and v != ""}}
+    return {"what": kind, **values}
+
+
+def _without_empty(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {name: value for name, value in fields if value not in (None, "", [])}
 
 
 def in_words(episode: Episode | KeyLife) -> str:
@@ -209,11 +217,17 @@ def _holding(holding: Holding) -> str:
     # A client may enter on an offer (P8), but never cancels one that it has entered.
     if not holding.taken_up and holding.end not in (OPEN, CANCELLED):
         parts.append("it may have been in use")
-    if holding.forced is not None and holding.end != FORCED:
-        parts.append(f"renewals blocked {_by(holding.forced)}")
+    for force in holding.forcings:
+        if force is not holding.forced or holding.end != FORCED:
+            parts.append(f"{force.effect} {_by(force)}")
     parts += _claimed(holding)
-    if holding.metadata is not None:
-        parts.append(f"metadata changed to {json_text(holding.metadata)}")
+    for change in holding.changes:
+        if change.metadata is None:
+            parts.append(f"TTL changed to {duration(change.ttl_ms or 0)}")
+        else:
+            parts.append(f"metadata changed to {json_text(change.metadata)}")
+    if holding.omitted:
+        parts.append(f"{counted(holding.omitted, 'more change')} in `raftlock audit query`")
     if holding.waited_ms is not None:
         parts.append(f"waited {duration(holding.waited_ms)} in the queue")
     if holding.refused:

@@ -39,7 +39,7 @@ class Span(NamedTuple):
     end: str
     tone: str
     refused: int = 0
-    forced: Force | None = None
+    forcings: tuple[Force, ...] = ()
     cycle: str | None = None
 
 
@@ -147,5 +147,5 @@ def _span(episode: Episode, now_us: int | None) -> Span:
         end=end,
         tone=tone,
         refused=episode.refused,
-        forced=episode.forced,
+        forcings=tuple(episode.forcings),
     )

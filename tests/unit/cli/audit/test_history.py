@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.query.lock_history import Force, Holding, Waiting
+from raftlock.audit.query.lock_history import CHANGES_MAX, Force, Holding, LockHistory, Waiting
 from raftlock.audit.query.schema import SCHEMA, rows_from_table
 from raftlock.audit.segments.reader import Directory
 from raftlock.cli.audit import tail as audit_tail
@@ -313,10 +313,60 @@ def test_all_timers_are_on_the_disk_only(data: Path) -> None:
     assert (on_disk.exit_code, asked.exit_code, "requires --data" in asked.stderr) == (0, 2, True)
 
 
+def _hold_with(*events: dict[str, Any]) -> Holding:
+    rows = [{"operation": "acquire", "owner": "w", "ttl_ms": 5_000}, *events]
+    [hold] = LockHistory().tell(
+        {"status": "OK", "time": AT.format(1), "token": 9, **row} for row in rows
+    )
+    assert isinstance(hold, Holding)
+    return hold
+
+
+def _force(reason: str, when: str = "at_expiry") -> dict[str, Any]:
+    return {"operation": "force_release", "principal": "root", "reason": reason, "when": when}
+
+
+@pytest.mark.parametrize(
+    ("last", "decisive"),
+    [
+        ([{"operation": "expire"}], "first"),
+        ([_force("third", "now"), {"operation": "end", "reason": "forced: third"}], "third"),
+    ],
+)
+def test_every_force_release_of_a_hold_is_shown(last: list[dict[str, Any]], decisive: str) -> None:
+    hold = _hold_with(_force("first"), _force("second"), *last)
+
+    shown: Any = to_json(hold)
+
+    assert "blocked by root: 'first'; renewals blocked by root: 'second'" in in_words(hold)
+    assert in_words(hold).count(decisive) == 1
+    assert {one["reason"] for one in shown["forcings"]} == {"first", "second", decisive}
+    assert shown["forced"]["reason"] == decisive
+
+
+def test_every_change_of_ttl_and_metadata_is_shown() -> None:
+    hold = _hold_with(
+        {"operation": "change_metadata", "metadata": {"step": "copy"}},
+        {"operation": "change_ttl", "ttl_ms": 60_000},
+        {"operation": "change_metadata"},
+    )
+
+    assert in_words(hold).split("; ")[1:-1] == [
+        'metadata changed to {"step": "copy"}', "TTL changed to 60 s", "metadata changed to {}",
+    ]  # fmt: skip
+
+
+def test_a_hold_with_many_changes_shows_the_first_and_last_and_counts_the_rest() -> None:
+    hold = _hold_with(*({"operation": "change_ttl", "ttl_ms": 1_000 + n} for n in range(100)))
+
+    assert [one.ttl_ms for one in hold.changes] == [*range(1_000, 999 + CHANGES_MAX), 1_099]
+    assert f"{100 - CHANGES_MAX} more changes" in in_words(hold)
+
+
 def test_a_force_that_is_under_way_is_told() -> None:
     """A hold that was forced at its expiry goes on until then: who did it, and what for, is said at once."""
     force = Force(time=AT.format(3), by="root", address="a:1", reason="INC-1", when="at_expiry")
-    held = Holding(token=9, owner="w", since=AT.format(1), forced=force)
+    held = Holding(token=9, owner="w", since=AT.format(1), forcings=[force])
 
     assert in_words(held) == (
         "2026-11-25T10:00:01.000Z  w still holds the lock; renewals blocked "
@@ -437,7 +487,7 @@ def test_words() -> None:
     """Who, how long, why, who forced it and what for, how long it had waited, and how many were refused."""
     forced = Holding(
         token=9, owner="w", since=AT.format(1), until=AT.format(3.5), end="forced", waited_ms=40.0, refused=2,
-        forced=Force(time=AT.format(3.5), by="root", address="a:1", reason="drain", when="now"),
+        forcings=[Force(time=AT.format(3.5), by="root", address="a:1", reason="drain", when="now")],
     )  # fmt: skip
     offered = Holding(
         token=10, owner="v", offered=AT.format(4), taken_up=False, until=AT.format(6), end="not_taken_up",
