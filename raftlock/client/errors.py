@@ -1,4 +1,8 @@
-"""The exceptions that the client raises."""
+"""The exceptions that the client raises.
+
+Task queues rebuild an exception from its `args` after a trip through JSON, which turns enums into
+numbers and tuples into lists. So the constructors convert their arguments back.
+"""
 
 from typing import Any, NamedTuple
 
@@ -46,7 +50,8 @@ class LockLost(RaftlockError):
 
     def __init__(self, resource: str, token: int, why: str, forcing: Forcing | None = None) -> None:
         super().__init__(resource, token, why, forcing)
-        self.resource, self.token, self.why, self.forcing = resource, token, why, forcing
+        self.resource, self.token, self.why = resource, token, why
+        self.forcing = forcing and Forcing(*forcing)
 
     def __str__(self) -> str:
         return f"lock {self.resource!r} (token {self.token}) was lost: {self.why}"
@@ -63,8 +68,8 @@ class NotAcquired(RaftlockError):
         self, resource: str, status: Status, holder: str, token: int, why: str = ""
     ) -> None:
         super().__init__(resource, status, holder, token, why)
-        self.resource, self.status, self.holder, self.token = resource, status, holder, token
-        self.why = why
+        self.resource, self.holder, self.token, self.why = resource, holder, token, why
+        self.status = Status(status)
 
     def __str__(self) -> str:
         held = f": held by {self.holder!r} (token {self.token})" if self.token else ""
@@ -81,10 +86,10 @@ class Deadlock(NotAcquired):
     """
 
     def __init__(self, resource: str, cycle: tuple[Wait, ...], why: str) -> None:
-        first = cycle[0]
+        self.cycle = tuple(Wait(*step) for step in cycle)
+        first = self.cycle[0]
         super().__init__(resource, Status.DEADLOCK, first.other, first.token, why)
         self.args = (resource, cycle, why)
-        self.cycle = cycle
 
     def __str__(self) -> str:
         return f"lock {self.resource!r} was not acquired because of a deadlock: {self.why}"
@@ -95,7 +100,7 @@ class Refused(RaftlockError):
 
     def __init__(self, status: Status, details: tuple[Any, ...]) -> None:
         super().__init__(status, details)
-        self.status, self.details = status, details
+        self.status, self.details = Status(status), tuple(details)
 
     def __str__(self) -> str:
         details = ", ".join(map(str, self.details))

@@ -1,15 +1,21 @@
 """The client's errors as values: what a pool of processes, or a task queue, makes of them."""
 
+import json
 import pickle
 
 import pytest
 
-from raftlock.client import LockLost, NotAcquired, RecordsMissing, StaleToken
-from raftlock.client.errors import refusal
+from raftlock.client import Deadlock, LockLost, NotAcquired, RecordsMissing, StaleToken
+from raftlock.client.errors import Forcing, RaftlockError, refusal
+from raftlock_wire.cycles import Wait
 from raftlock_wire.status import Status
 
 ERRORS = [
     LockLost("r", 7, "its deadline passed"),
+    LockLost("r", 7, "it was force-released", Forcing(7, "ann", "bob", "10.0.0.1:5", "stuck", 1.5)),
+    Deadlock("r", (Wait("r", "ann", "bob", 7), Wait("s", "bob", "ann", 0)), "a cycle"),
+    refusal(Status.UNSUPPORTED_VERSION, (1, 1)),
+    refusal(Status.QUOTA_EXCEEDED, ("table_size", 1 << 20)),
     NotAcquired("r", Status.HELD, "ann", 7),
     NotAcquired("r", Status.TIMEOUT, "", 0, "NO_QUORUM"),
     refusal(Status.FORBIDDEN, ("no rule allows it",)),
@@ -20,9 +26,27 @@ ERRORS = [
 ]
 
 
-@pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
-def test_an_error_comes_whole_out_of_another_process(error: Exception) -> None:
-    """One that cannot be unpickled ends a ProcessPoolExecutor, and lets a multiprocessing.Pool wait for ever."""
-    came = pickle.loads(pickle.dumps(error))
+def through_pickle(error):
+    """As in a pool of processes, which an error that cannot be unpickled ends or hangs."""
+    return pickle.loads(pickle.dumps(error))
 
-    assert (type(came), str(came), vars(came)) == (type(error), str(error), vars(error))
+
+def through_json(error):
+    """As in Celery's result backends."""
+    return type(error)(*json.loads(json.dumps(error.args)))
+
+
+@pytest.mark.parametrize("send", [through_pickle, through_json])
+@pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
+def test_an_error_arrives_whole_in_another_process(error, send):
+    came = send(error)
+
+    assert (type(came), str(came), repr(vars(came))) == (type(error), str(error), repr(vars(error)))
+
+
+def test_every_error_with_arguments_of_its_own_is_among_them():
+    kinds = [RaftlockError]
+    for kind in kinds:
+        kinds += kind.__subclasses__()
+
+    assert {kind for kind in kinds if "__init__" in vars(kind)} <= set(map(type, ERRORS))
