@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import inspect
 import logging
 import os
 import re
@@ -17,6 +18,7 @@ import pytest
 from raftlock.client import AsyncClient, Client, LockLost, NotAcquired, Unavailable
 from raftlock.locks import VERSIONS
 from raftlock.replica.replica import Replica
+from raftlock.testing.fixture import plugin
 from raftlock.testing.fixture.service import LockService
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -193,3 +195,8 @@ def test_with_the_fixture(lock_service):
 
     assert "1 passed, 1 error" in done.stdout, done.stdout
     assert "pip install 'raftlock[server]'" in done.stdout
+
+
+def test_the_plugin_loads_in_a_pytest_that_evaluates_annotations():
+    """Before 8.4.2, pytest does so for every fixture in every run."""
+    assert list(inspect.signature(plugin.lock_service).parameters) == ["monkeypatch"]
