@@ -8,9 +8,15 @@ from collections.abc import Callable, Sequence
 
 from raftlock.client.core.handles import Handle, HandleState, margin_us
 from raftlock.client.core.release import Release
-from raftlock.client.core.retry import BACKOFF_MAX_US, NOT_ALLOWED, Answer, Call, Calls, Result
+from raftlock.client.core.retry import BACKOFF_MAX_US, Answer, Call, Calls, Result, must_retry
 from raftlock.client.core.timers import Timers
-from raftlock.client.errors import RaftlockError, TooManyRequests, Unavailable
+from raftlock.client.errors import (
+    OutcomeUnknown,
+    RaftlockError,
+    TooManyRequests,
+    Unavailable,
+    refusal,
+)
 from raftlock_wire.limits import RENEW_ITEMS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -334,9 +340,12 @@ class Leases:
         ttl_us = ttl_ms * 1_000
 
         def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask
-            if not answer[2] and answer[1] not in NOT_ALLOWED:
+            if must_retry(answer):
                 return False
+            if not answer[2] and ask.attempts > ask.refused_attempts + 1:
+                error = refusal(Status(answer[1]), answer[3:])
+                timed_out(OutcomeUnknown(f"the TTL may have changed, but a retry got {error}"))
+                return True
             handle.changes.remove(ttl_us)
             if answer[1] == Status.NOT_HELD:
                 self.not_held(handle, answer, FORCING_IN_ANSWER)

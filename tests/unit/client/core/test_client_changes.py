@@ -304,3 +304,29 @@ def test_a_get_is_answered_by_its_request_id() -> None:
     client.answer(first, Status.OK, 0, info("a"))
 
     assert [r[4][0] for r in results] == ["b", "a"]
+
+
+def test_a_change_over_the_quota_is_refused_at_once():
+    client = Scripted()
+    handle = client.hold(ttl_ms=6_000)
+    results = client.change(handle, 60_000)
+
+    client.answer(
+        client.take(Op.CHANGE_TTL), Status.QUOTA_EXCEEDED, "principal_ttl_ms", 9_000, final=False
+    )
+
+    assert ([r[1] for r in results], handle.ttl_us) == ([Status.QUOTA_EXCEEDED], 6 * SECOND)
+
+
+@pytest.mark.parametrize("status", [Status.QUOTA_EXCEEDED, Status.FORBIDDEN, Status.BAD_REQUEST])
+def test_a_refused_retry_leaves_the_first_attempt_in_doubt(status):
+    """That attempt may still shorten the lease, so the shorter TTL goes on counting (L8)."""
+    client = Scripted()
+    handle = client.hold(ttl_ms=60_000)
+    results = client.change(handle, 2_000)
+    client.answer(client.take(Op.CHANGE_TTL), Status.UNKNOWN)
+    client.wait(10_000)
+
+    client.answer(client.take(Op.CHANGE_TTL), status, "why", 1, final=False)
+
+    assert ([type(r) for r in results], handle.ttl_us) == ([OutcomeUnknown], 2 * SECOND)
