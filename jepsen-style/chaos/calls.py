@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Protocol
 
 from chaos.history import Recorder, deadline_ns
@@ -22,8 +22,6 @@ from raftlock.client import (
     RaftlockError,
     Unavailable,
 )
-from raftlock.client.locking.terms import Terms
-from raftlock_wire.status import Status
 
 _LIMITS = {"exclusive": 1, "shared": 0}
 
@@ -32,22 +30,10 @@ class CountingClient(AsyncClient):
     """Counts the keys under which it asks: an acquire takes a new one when it has lost its session, or an offer."""
 
     keys = 0
-    enters = False
-    """Whether `acquire` enters on an offer too (P8), so that workloads without blocks test that."""
-    status = Status.OK
-    """The status of the last query. `check` returns False for an offer, as for a grant that is over."""
 
-    async def _acquire_once(self, asked: Terms, *arguments: Any, **options: Any) -> AcquireResult:
+    async def _acquire_once(self, *arguments: Any, **options: Any) -> AcquireResult:
         self.keys += 1
-        asked = asked._replace(in_block=asked.in_block or self.enters)
-        return await super()._acquire_once(asked, *arguments, **options)
-
-    async def _request(
-        self, build: Callable[[int], tuple[Any, ...]], target: Any = None
-    ) -> tuple[Any, ...]:
-        answer = await super()._request(build, target)
-        self.status = Status(answer[1])
-        return answer
+        return await super()._acquire_once(*arguments, **options)
 
 
 class Held(Protocol):
@@ -182,7 +168,7 @@ class Calls:
 
     def _granted(self, client: CountingClient, lock: Lock) -> None:
         value = {"status": "OK", "token": lock.token, "deadline_ns": deadline_ns(lock)}
-        self.end("acquire", "ok", value | {"keys": client.keys, "offer": lock.handle.offer})
+        self.end("acquire", "ok", value | {"keys": client.keys})
 
     def _refused(self, client: CountingClient, refusal: AcquireResult | NotAcquired) -> None:
         token = refusal.token if isinstance(refusal, NotAcquired) else refusal.holder_token
@@ -219,7 +205,7 @@ class Calls:
 
     # the others
 
-    async def check(self, client: CountingClient, resource: str, token: int) -> None:
+    async def check(self, client: AsyncClient, resource: str, token: int) -> None:
         """Ask whether a token holds a name."""
         self.begin("check", {"resource": resource, "token": token})
         try:
@@ -227,7 +213,8 @@ class Calls:
         except RaftlockError as error:
             self.failed("check", error)
             return
-        self.end("check", "ok" if current else "fail", {"status": client.status.name})
+        status = {"status": "OK"} if current else {"status": "NOT_HELD"}
+        self.end("check", "ok" if current else "fail", status)
 
     async def change_ttl(self, lock: Lock, ttl: float) -> None:
         """Change a lock's TTL. Raise LockLost."""

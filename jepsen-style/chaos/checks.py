@@ -69,9 +69,7 @@ def all_checks(
     overlaps = [problem for history in histories for problem in no_two_believe(history)]
     found = {name: judge(records) for name, judge in WORKLOADS.items()}
     held = Tried("locks held", len(grants(ops)), ACQUIRES_MIN)
-    entered = Tried("entered on an offer", sum(bool(op.told.get("offer")) for op in grants(ops)), 1)
-    of_workloads = (t for one in found.values() for t in one.tried)
-    tried = [held, entered, *of_workloads, Tried("faults", faults, 1)]
+    tried = [held, *(t for one in found.values() for t in one.tried), Tried("faults", faults, 1)]
     checks = [
         Check(
             "linearizable",
@@ -82,7 +80,7 @@ def all_checks(
             ),
             [problem for report in reports for problem in report.problems],
         ),
-        Check("no two holders", f"{held}, {entered}", overlaps),
+        Check("no two holders", str(held), overlaps),
         *(Check(name, ", ".join(map(str, one.tried)), one.problems) for name, one in found.items()),
         Check("nodes", "no crash, no traceback, no start on corrupted files", node_problems),
         Check("service afterwards", "every lock can be acquired after the faults end", afterwards),

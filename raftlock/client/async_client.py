@@ -36,7 +36,6 @@ from raftlock.client.net.router import Channel, Router
 from raftlock.client.owners import default_owner
 from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock_wire import limits
-from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -305,29 +304,11 @@ class AsyncClient(Acquiring):
         if self._router.started:
             _release_on_channel(handle, None).link.flush()
 
-    async def taken_up(self, handle: Handle) -> None:
-        """Internal: wait until an entered offer is taken up, or no longer can be (P8)."""
-        if handle.offer and handle.state is HandleState.HELD:
-            await self._call(handle.channel, lambda core, done: core.after_take_up(handle, done))
-
-    async def check(self, resource: str, token: int) -> bool:
-        """Return whether `token` is a current grant of `resource`.
-
-        The read is linearizable, but the result can be out of date when it arrives, so it does not
-        replace fencing.
-        """
-        resource, token = arguments.grant(resource, token)
-        if (handle := self._held_under(resource, token)) is not None:
-            await self.taken_up(handle)
-        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token), resource)
-        return bool(answer[1] == Status.OK)
-
     async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:
         """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         ttl_ms = arguments.milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         if lock.handle.in_session:
             raise ValueError("ttl: cannot be changed, because this lock was acquired without one")
-        await self.taken_up(lock.handle)
         until_us = client_now_us() + self._timeout_ms * 1_000
         while True:
             if lock.handle.channel.retired:
@@ -350,7 +331,6 @@ class AsyncClient(Acquiring):
     async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
         """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
         pairs = arguments.metadata(metadata)
-        await self.taken_up(lock.handle)
         lock.raise_if_lost()
         until_us = client_now_us() + self._timeout_ms * 1_000
         answer = await self._call(

@@ -38,6 +38,16 @@ class Queries(Routing):
             raise refusal(status, ())
         return status is Status.OK
 
+    async def check(self, resource: str, token: int) -> bool:
+        """Return whether `token` is a current grant of `resource`.
+
+        The read is linearizable, but the result can be out of date when it arrives, so it does not
+        replace fencing.
+        """
+        resource, token = arguments.grant(resource, token)
+        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token), resource)
+        return bool(answer[1] == Status.OK)
+
     async def get(self, resource: str, *, stale: bool = False) -> values.LockDetails | None:
         """Return a name's oldest holder, with all its `holders` and its `queue`, or None if it is free.
 

@@ -18,7 +18,7 @@ class LockInfo:
     resource: str
     """The lock's name."""
     state: GrantState
-    """`HELD`, `OFFERED` (and maybe in use), `ENDING` (force-released and expiring) or `WAITING`."""
+    """`HELD`, `OFFERED` (to a waiter), `ENDING` (force-released and expiring) or `WAITING`."""
     token: int
     """The fencing token, or 0 for a waiter."""
     rev: int

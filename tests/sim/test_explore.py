@@ -235,13 +235,6 @@ PLANTED: dict[str, Planted] = {
         _leases([[LONG, Act("release")], [WAIT_LONG]], step_us=1_050_000, steps=2),
         "never early",
     ),
-    "an offer counted from its arrival": Planted(
-        lambda: [planted(BUGS["an offer counted from its arrival"])],
-        _leases(
-            [[OWN, WAIT._replace(enters=True), Act("release")]], step_us=60_000, steps=2, slow=2
-        ),
-        "never early",
-    ),
     "an answer to an acquire believed after its cancel": Planted(
         lambda: [patch.object(Acquire, "_start", _started_beside)],
         lambda: world("cancel"),

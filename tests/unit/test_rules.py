@@ -11,7 +11,7 @@ RULES = (
     *(f"L{i}" for i in range(1, 12)),
     *(f"R{i}" for i in range(1, 10)),
     *("T1", "T2"),
-    *(f"P{i}" for i in range(1, 9)),
+    *(f"P{i}" for i in range(1, 8)),
     *("S1", "S2", "S3"),
     *map(str, (*range(6, 15), 16, 17, 18)),
 )

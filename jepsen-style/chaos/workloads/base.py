@@ -132,7 +132,6 @@ class Workload(Actor):
             client = CountingClient(
                 endpoints, session_ttl=self.rng.choice([2, 4]), owner=self.process
             )
-            client.enters = self.rng.random() < 0.7
             client.start()
             async for _ in self.rounds():
                 await self.once(client)

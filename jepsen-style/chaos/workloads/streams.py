@@ -229,9 +229,7 @@ class Told:
             elif end is None:
                 if self._released_ns.get(op.token, reached_ns) < reached_ns:
                     yield f"the release is missing for {op}"
-            elif end.offer and not op.told.get("offer"):
-                yield f"{end!r} was never taken up, but did not enter on its offer: {op}"
-            elif op.token in self._released_ns and end.cause != "released":
+            elif end.offer or (op.token in self._released_ns and end.cause != "released"):
                 yield f"{end!r} is not how this ended: {op}"
             elif lost := set(self._proclaimed.get(op.token, ())) - values:
                 yield f"the values {sorted(lost)} are missing for {op}"

@@ -133,7 +133,7 @@ class Holding(Claimed):
         events.append(event)
 
     def take_up(self) -> None:
-        """Count an offer as a hold from its start, since a client may enter on it at once (P8)."""
+        """Count an offer as a hold from its start, since older clients start work on it at once."""
         if not self.taken_up:
             self.taken_up, self.since = True, self.offered
 

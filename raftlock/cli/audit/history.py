@@ -214,7 +214,7 @@ def _holding(holding: Holding) -> str:
         parts.append(f"force-released {_by(holding.forced)}")
     elif holding.end != OPEN:
         parts.append(_HELD[holding.end] + _from_elsewhere(holding))
-    # A client may enter on an offer (P8), but never cancels one that it has entered.
+    # Older clients may start work on an offer, but then never cancel it.
     if not holding.taken_up and holding.end not in (OPEN, CANCELLED):
         parts.append("it may have been in use")
     for force in holding.forcings:

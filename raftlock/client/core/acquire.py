@@ -1,4 +1,4 @@
-"""The state machine of one acquire: request, wait in the queue, enter or accept an offer, or cancel.
+"""The state machine of one acquire: request, wait in the queue, accept an offer, or cancel.
 
 An acquire is identified by its key, (session, slot, n), which makes retries idempotent. It is
 reported as failed only once no attempt can still be granted (R4).
@@ -13,7 +13,7 @@ from raftlock.client.core.results import AcquireResult, check_taken, deadlocked
 from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls, failure, rejection
 from raftlock.client.core.session import SessionView
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
-from raftlock_wire.limits import CLAIM_LIMIT_MAX, LIST_PAGE_MAX, OFFER_MS_MAX
+from raftlock_wire.limits import CLAIM_LIMIT_MAX, LIST_PAGE_MAX
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 
@@ -83,13 +83,11 @@ class Acquire:
         renews: bool = True,
         holding: tuple[tuple[str, int], ...] = (),
         min_hold_ms: int = 0,
-        enters_on_offer: bool = False,
     ) -> None:
         """Ask for `claims`, or for `resource` exclusively. It is cancelled at the time `limit_us`.
 
         A `ttl_ms` of 0 ties the lock to the session, and allows no `min_hold_ms`. `holding` has the
-        (resource, token) of the grants that the caller keeps while it waits (P6). With
-        `enters_on_offer`, the handle may be an offer that is taken up in the background (P8).
+        (resource, token) of the grants that the caller keeps while it waits (P6).
         """
         self.claims = claims or ((resource, 1, 1),)
         self.resource, _, limit = self.claims[0]
@@ -106,7 +104,6 @@ class Acquire:
         self.slot = self.n = 0
         self._on_done = on_done
         self._renews = renews
-        self._enters_on_offer = enters_on_offer and renews and not min_hold_ms
         self._state = _State.NEW
         self._client: AcquireClient | None = None
         self._session: SessionView | None = None
@@ -161,7 +158,7 @@ class Acquire:
         elif event[1] == Event.DEADLOCK:
             self._finish(deadlocked(event[6]))
         else:
-            self._offered(event[3], event[7], event[8], now_us)
+            self._accept_offer(event[7], now_us)
 
     def session_timed_out(self, now_us: int) -> None:
         """Cancel: the session has passed its local deadline, but may be alive on the server."""
@@ -238,7 +235,7 @@ class Acquire:
                 return False
             return self._granted(ask, answer)
         if status is Status.OFFERED:
-            self._offered(answer[3], answer[4], answer[5], self.client.now_us)
+            self._accept_offer(answer[4], self.client.now_us)
         elif status is Status.QUEUED:
             self._state = _State.QUEUED
             self.client.asking.park(ask)
@@ -329,24 +326,7 @@ class Acquire:
             on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
         self.give_up(self.client.now_us)
 
-    # Offers
-
-    def _offered(self, count: int, token: int, rev: int, now_us: int) -> None:
-        """Enter on an offer if at least half of its time is certain to be left (P8), or accept it."""
-        assert self._ask is not None
-        session = self.session
-        offer_us = min(self.ttl_ms * 1_000 or session.ttl_us, OFFER_MS_MAX * 1_000)
-        # The offer may have been on its way for any time, but was not made before the first attempt.
-        deadline_us = self._ask.first_us + offer_us - margin_us(offer_us)
-        end_us = deadline_us if self.ttl_ms else min(deadline_us, session.alive_us)
-        # A later event of the session may have ended the offer, and found no handle (L9).
-        outdated = not self.ttl_ms and count < session.hi
-        # The take-up must leave with this input's requests, before the holder gets to run.
-        enters = self._enters_on_offer and self.client.asking.connected
-        if enters and not outdated and end_us - now_us >= offer_us // 2:
-            self._make_handle(token, rev, deadline_us, now_us, offer=True)
-        else:
-            self._accept_offer(token, now_us)
+    # Accepting an offer
 
     def _accept_offer(self, token: int, now_us: int) -> None:
         """Renew the grant once. The lock is held only when that renewal succeeds (L10)."""
@@ -385,9 +365,7 @@ class Acquire:
             Call(lambda i: (int(Op.RENEW), i, items), renewed, self._at_limit, until_us), now_us
         )
 
-    def _make_handle(
-        self, token: int, rev: int, deadline_us: int, next_renew_us: int, *, offer: bool = False
-    ) -> None:
+    def _make_handle(self, token: int, rev: int, deadline_us: int, next_renew_us: int) -> None:
         client = self.client
         if client.closing:
             # A closing client would not renew it.
@@ -402,7 +380,6 @@ class Acquire:
             rev=rev,
             own_deadline_us=deadline_us,
             renews=self._renews,
-            offer=offer,
             next_renew_us=next_renew_us,
             claims=self.claims,
         )

@@ -96,7 +96,7 @@ class ClientSession:
         self.leader_id = leader_id
         # Check deadlines first: a response that is read after one has passed must not create a
         # handle.
-        self._leases.expire(now_us, reading=True)
+        self._leases.expire(now_us)
         if not self.closing:
             self._sessions.tick(now_us)
         for message in messages:
@@ -188,10 +188,6 @@ class ClientSession:
         """Release a lock, retrying until answered or until the lease must have expired."""
         self.asking.now_us = now_us
         self._leases.release(handle, now_us, done)
-
-    def after_take_up(self, handle: Handle, done: Result) -> None:
-        """Call `done` with None once an entered offer is taken up, or no longer can be."""
-        self._leases.after_take_up(handle, done)
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result

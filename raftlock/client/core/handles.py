@@ -53,7 +53,7 @@ class Handle:
     session: int
     rev: int
     own_deadline_us: int
-    """The deadline of its own lease or its offer, or the one that it had when it was frozen (L9)."""
+    """The deadline of its own lease, or the session's deadline at the time it was frozen (L9)."""
     renews: bool = True
     """False for a lease that is left to expire."""
     state: HandleState = HandleState.HELD
@@ -68,12 +68,6 @@ class Handle:
     """The shortest TTL among changes that timed out and may still take effect, or 0."""
     frozen: bool = False
     """The grant is ENDING, so its deadline can no longer be extended."""
-    offer: bool = False
-    """It was entered on an offer, and no renewal is known to have taken that up (P8)."""
-    reading_until_us: int = 0
-    """When to stop looking for the take-up's response, after a stall past the offer's deadline."""
-    seen_over: bool = False
-    """Its holder has found the offer's deadline passed, so no response may bring it back."""
     next_renew_us: int = 0
     renewing: bool = False
     """Whether a renewal is in flight."""
@@ -95,16 +89,6 @@ class Handle:
         """Record who forced the grant out, if the message has that optional element."""
         if len(message) > position and isinstance(message[position], tuple | list):
             self.forcing = forcing_of(message[position])
-
-    @property
-    def needs_renewals(self) -> bool:
-        """Whether it has a lease to extend or an offer to take up, and still can."""
-        return self.renews and not self.frozen and (self.offer or not self.in_session)
-
-    @property
-    def awaits_take_up(self) -> bool:
-        """Whether it is an offer that an unread response may yet confirm, even past its deadline."""
-        return self.offer and self.renewing and not (self.frozen or self.seen_over)
 
     @property
     def stretched(self) -> bool:

@@ -22,10 +22,6 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 RENEW_RETRY_US = 50_000
-TAKE_UP_RETRY_US = 10_000
-"""The longest pause between attempts to take up an entered offer, which has little time (P8)."""
-READ_US = 2_000
-"""How long to look for the response to a take-up after a stall: enough to poll the socket once."""
 FORCING_IN_ANSWER = 4
 """The position of the forcing in a NOT_HELD answer."""
 _FORCING_IN_RENEWAL = {Status.ENDING: 5, Status.NOT_HELD: 2}
@@ -51,7 +47,6 @@ class Leases:
         """The next renewal of each lease that has none in flight."""
         self._retry_us = RENEW_RETRY_US
         """The backoff for the next renewal whose outcome is unknown."""
-        self._after_take_up: dict[Handle, list[Result]] = {}
 
     @property
     def held(self) -> list[Handle]:
@@ -75,8 +70,7 @@ class Leases:
         """Return the time until which the lock is certain to be held."""
         if not handle.in_session or handle.frozen:
             return handle.own_deadline_us
-        alive_us = self._session_alive_us(handle.session)
-        return min(alive_us, handle.own_deadline_us) if handle.offer else alive_us
+        return self._session_alive_us(handle.session)
 
     def add(self, handle: Handle) -> None:
         """Track a handle, and renew it if it has its own lease."""
@@ -84,9 +78,6 @@ class Leases:
         self._of_token[handle.token] = handle
         if handle.stretched:
             handle.next_renew_us = self._shorten_at_us(handle)
-        if handle.offer:
-            # Not by a timer: the block may stall the event loop from its first line (P8).
-            self._renew([handle], self._asking.now_us)
         self._reschedule(handle)
 
     def _drop(self, handle: Handle) -> None:
@@ -96,7 +87,6 @@ class Leases:
         self._follow_session(handle, follows=False)
         self._deadlines.drop(handle)
         self._renewals.drop(handle)
-        self._take_up_ended(handle)
 
     def _reschedule(self, handle: Handle) -> None:
         """Update a handle's timers. Every change to a handle must end with this."""
@@ -104,11 +94,11 @@ class Leases:
             return
         follows = handle.in_session and not handle.frozen
         self._follow_session(handle, follows=follows)
-        timed = handle.offer or not follows
-        due_us = (handle.reading_until_us or self.deadline_us(handle)) if timed else None
-        self._deadlines.schedule(handle, due_us)
-        renews = handle.needs_renewals and not handle.renewing
-        self._renewals.schedule(handle, handle.next_renew_us if renews else None)
+        self._deadlines.schedule(handle, None if follows else self.deadline_us(handle))
+        renews = handle.renews and not handle.in_session and not handle.frozen
+        self._renewals.schedule(
+            handle, handle.next_renew_us if renews and not handle.renewing else None
+        )
 
     def _follow_session(self, handle: Handle, *, follows: bool) -> None:
         """Set whether a handle follows its session's deadline."""
@@ -125,18 +115,6 @@ class Leases:
             handle.own_deadline_us = self.deadline_us(handle)
             handle.frozen = True
             self._reschedule(handle)
-            self._take_up_ended(handle)
-
-    def after_take_up(self, handle: Handle, done: Result) -> None:
-        """Call `done` with None once an entered offer is taken up, or no longer can be."""
-        if handle.offer and handle.needs_renewals and handle in self._held:
-            self._after_take_up.setdefault(handle, []).append(done)
-        else:
-            done(None)
-
-    def _take_up_ended(self, handle: Handle) -> None:
-        for done in self._after_take_up.pop(handle, ()):
-            done(None)
 
     def lose(self, handle: Handle, why: str, *, release_owed: bool = True) -> None:
         """Mark a handle as lost and notify its holder.
@@ -241,12 +219,11 @@ class Leases:
             known = [self._renewed(h, o, sent_us) for h, o in zip(handles, outcomes, strict=True)]
             pause_us = self._pause_us(failed=not all(known))
             for handle, is_known in zip(handles, known, strict=True):
-                handle.renewing, handle.reading_until_us = False, 0
-                pause_max_us = TAKE_UP_RETRY_US if handle.offer else handle.ttl_us // 10
+                handle.renewing = False
                 handle.next_renew_us = (
                     sent_us + handle.ttl_us // 3
                     if is_known
-                    else self._asking.now_us + min(pause_us, pause_max_us)
+                    else self._asking.now_us + min(pause_us, handle.ttl_us // 10)
                 )
                 self._reschedule(handle)
 
@@ -269,21 +246,15 @@ class Leases:
     def _renewed(self, handle: Handle, item: Answer, sent_us: int) -> bool:
         """Apply one lease's renewal result. Return False if its outcome is unknown."""
         status = item[0]
-        if handle.seen_over:
-            self.lose(handle, "its deadline passed")
         if handle.state is not HandleState.HELD:
             return True
         if status == Status.OK:
             handle.learn(item[2], item[3] * 1_000)
             deadline = sent_us + handle.ttl_us - margin_us(handle.ttl_us)
             handle.own_deadline_us = max(handle.own_deadline_us, deadline)
-            # This needs no test of the count (L9): the handle is older than the renewal, so a later
-            # cut from the session reaches it, by its event or by a list.
-            handle.offer = False
-            self._take_up_ended(handle)
         elif status == Status.ENDING:
+            handle.frozen = True
             handle.learn_forcing(item, _FORCING_IN_RENEWAL[status])
-            self.freeze(handle)
         elif status == Status.NOT_HELD:
             self.not_held(handle, item, _FORCING_IN_RENEWAL[status])
         else:
@@ -406,33 +377,17 @@ class Leases:
             if not handle.in_session:
                 self._give_back(handle, None, now_us)
 
-    def expire(self, now_us: int, *, reading: bool = False) -> None:
-        """Mark the handles that are past their deadline as lost. `reading`: responses come next."""
+    def expire(self, now_us: int) -> None:
+        """Mark the handles that are past their deadline as lost."""
         due = self._deadlines.take_due(now_us)
         if any(now_us >= self._session_alive_us(session) for session in self._living):
             # A session's deadline ends all its locks at once. Scan every handle, so that losses are
             # reported in the order of acquisition.
             due = self.held
         for handle in due:
-            late_us = now_us - self.deadline_us(handle)
-            if late_us >= 0 and not self._reads_first(handle, late_us, reading=reading):
+            if now_us >= self.deadline_us(handle):
                 self.lose(handle, "its deadline passed")
             self._reschedule(handle)
-
-    def _reads_first(self, handle: Handle, late_us: int, *, reading: bool) -> bool:
-        """Return whether to look for the response to a take-up before an overdue offer is lost.
-
-        After a stall it may lie unread. An ended grant is never renewed, so an OK proves that there
-        was no gap (P8). The deadline stays as it is meanwhile, so nobody relies on the lock.
-        """
-        if not handle.awaits_take_up:
-            return False
-        now_us = self._asking.now_us
-        if not (reading or handle.reading_until_us) and late_us >= READ_US:
-            handle.reading_until_us = now_us + READ_US
-            # The attempt must not time out either, or its response would be ignored.
-            self._asking.arriving(now_us)
-        return reading or now_us < handle.reading_until_us
 
     def due_us(self) -> list[int]:
         """Return the times at which `expire` or `renew_due` has work."""

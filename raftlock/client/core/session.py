@@ -53,7 +53,6 @@ class SessionView:
     nonce: bytes
     state: SessionState = SessionState.OPENING
     session_id: int = 0
-    ttl_us: int = 0
     alive_us: int = 0
     """The session's deadline, which the locks tied to it share."""
     hi: int = 0
@@ -134,7 +133,7 @@ class Sessions:
                     self.current = None
                     self._refused(refusal(Status(answer[1]), tuple(answer[3:])))
                 return bool(over)
-            ttl_us = session.ttl_us = answer[4] * 1_000
+            ttl_us = answer[4] * 1_000
             session.session_id = answer[3]
             # Count from the first attempt: a retry gets the recorded outcome and does not extend
             # the session.
@@ -227,8 +226,7 @@ class Sessions:
                 self._asking.finish(session.keeping)
                 session.keeping = None
             for handle in self.leases.of_session(session.session_id):
-                # A force-release cuts a lock from its session, but leaves an offer in it.
-                if handle.offer or not handle.frozen:
+                if not handle.frozen:
                     self.leases.lose(handle, "its session ended", release_owed=False)
             if not expired:
                 self._close(session)

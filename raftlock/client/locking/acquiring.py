@@ -84,7 +84,6 @@ class Acquiring(Queries):
             renews=asked.renew,
             holding=self._nesting.holding(caller, channel) if wait_ms else (),
             min_hold_ms=asked.min_hold_ms,
-            enters_on_offer=asked.in_block and not asked.renews_first,
         )
         channel.core.acquire(wanted, now_us)
         channel.link.flush_soon()

@@ -28,8 +28,7 @@ class Holding[Held: Lock = Lock]:
 
     def yielding[Other: Lock](self, kind: type[Other]) -> Holding[Other]:
         """Internal: return a block like this one whose new grant is of a subclass."""
-        # Observers see a leader only once its offer is taken up, so a term waits for that.
-        return Holding(self._take, self._wanted._replace(renews_first=True), kind)
+        return Holding(self._take, self._wanted, kind)
 
     async def __aenter__(self) -> Held:
         # Check before acquiring, or two tasks that share this object would release each other's

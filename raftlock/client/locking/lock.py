@@ -19,9 +19,6 @@ class LockClient(Protocol):
     def deadline_us(self, handle: Handle) -> int:
         """Return the time until which the lock is certain to be held."""
 
-    async def taken_up(self, handle: Handle) -> None:
-        """Wait until an entered offer is taken up, or no longer can be."""
-
     async def release(self, lock: Lock) -> None:
         """Release a lock."""
 
@@ -97,12 +94,6 @@ class Lock:
         outer = body.cancelling() - self._cancelled > self._cancelling
         if self._cancelled:
             body.uncancel()
-        if self.in_doubt:
-            try:
-                await self._client.taken_up(self._handle)
-            except BaseException:
-                self.release_later()
-                raise
         # This reads the clock: a block that stalled the loop past the deadline ends before `lost`
         # is set.
         if self.overtaken:
@@ -156,20 +147,9 @@ class Lock:
     @property
     def remaining(self) -> float:
         """Seconds until the lock is lost unless it is renewed, or 0 if it is not held."""
-        handle = self._handle
-        if handle.state is not HandleState.HELD or handle.seen_over or self._released:
+        if self._handle.state is not HandleState.HELD or self._released:
             return 0.0
-        if (left_us := self._client.deadline_us(handle) - client_now_us()) > 0:
-            return left_us / 1e6
-        if handle.offer:
-            handle.seen_over = True
-        return 0.0
-
-    @property
-    def in_doubt(self) -> bool:
-        """Internal: whether only the unread response to its take-up can show that it is held (P8)."""
-        handle = self._handle
-        return handle.awaits_take_up and 0 < self._client.deadline_us(handle) <= client_now_us()
+        return max(0.0, (self._client.deadline_us(self._handle) - client_now_us()) / 1e6)
 
     @property
     def lost(self) -> asyncio.Event:

@@ -96,8 +96,6 @@ class Terms(NamedTuple):
     renew: bool
     in_block: bool
     """Whether it is for a `with client.lock()` block, rather than for `acquire`."""
-    renews_first: bool = False
-    """Whether even a block must take up an offer before it begins (P8)."""
 
 
 def terms(

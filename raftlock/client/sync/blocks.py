@@ -26,8 +26,7 @@ class SyncHolding[Held: SyncLock = SyncLock]:
 
     def yielding[Other: SyncLock](self, kind: type[Other]) -> SyncHolding[Other]:
         """Internal: return a block like this one whose lock is of a subclass."""
-        # Observers see a leader only once its offer is taken up, so a term waits for that.
-        return SyncHolding(self._take, self._wanted._replace(renews_first=True), kind)
+        return SyncHolding(self._take, self._wanted, kind)
 
     def __enter__(self) -> Held:
         # Check before acquiring, or two threads that share this object would release each other's

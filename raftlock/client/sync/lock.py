@@ -90,9 +90,6 @@ class SyncLock:
 
     def _end(self, error: BaseException | None) -> None:
         """Release the lock at the end of its block. Raise LockLost if it was lost before then."""
-        if self._lock.in_doubt and can_wait() and not self._elsewhere:
-            with contextlib.suppress(ClientClosed):
-                self._engine.run(partial(self._engine.client.taken_up, self._lock.handle))
         if not self.overtaken:
             try:
                 self.release()

@@ -113,7 +113,7 @@ _LOCK = {
     "resourceId": NAME,
     "state": {
         "enum": [state.name for state in GrantState],
-        "description": "OFFERED: handed to a waiter, which may already be using it. ENDING: force-released, and freed when its lease expires. WAITING: in the queue, with lockToken 0.",
+        "description": "OFFERED: being handed to a waiter. ENDING: force-released, and freed when its lease expires. WAITING: in the queue, with lockToken 0.",
     },
     "lockToken": {"type": "integer", "format": "int64", "minimum": 0},
     "lockId": _LOCK_ID,

@@ -85,7 +85,9 @@ class LeaseChecks:
         for handle in handles:
             if handle.token in self.forced or not client.believes(handle):
                 continue
-            due_us = _due_us(leases, handle)
+            timers = leases.sessions if handle.in_session and not handle.frozen else leases.locks
+            key = handle.session if timers is leases.sessions else handle.token
+            due_us = timers.get(key)
             if due_us is None:
                 continue
             believed_us = client.real_us_until(client.core.deadline_us(handle))
@@ -300,17 +302,6 @@ class LeaseChecks:
                 left[f"of {origin.principal!r}"] = 1
         if any(left.values()):
             raise Violation("budgets return", f"node {node.node_id} still counts {left}")
-
-
-def _due_us(leases: Deadlines, handle: Handle) -> int | None:
-    """Return when a leader would end a handle's grant, or None if it has no timer for that."""
-    follows = handle.in_session and not handle.frozen
-    # An offer in a session ends at its own deadline or with the session, whichever is first (P8).
-    times = (
-        leases.sessions.get(handle.session) if follows else None,
-        leases.locks.get(handle.token) if handle.offer or not follows else None,
-    )
-    return min((time for time in times if time is not None), default=None)
 
 
 def without_timer(leases: Deadlines, table: LockTable) -> Iterator[str]:

@@ -35,8 +35,6 @@ class Act(NamedTuple):
     wait_ms: int = 0
     claims: Claims = ()
     """What an acquire asks for, if not `resource` exclusively."""
-    enters: bool = False
-    """Whether an acquire may enter on an offer (P8), as that of a block does."""
 
 
 class Belief(NamedTuple):
@@ -121,7 +119,7 @@ class LeaseClient:
             wanted = Acquire(
                 resource=act.resource, claims=act.claims, owner=f"c{self._number}",
                 ttl_ms=act.ttl_ms, wait_ms=act.wait_ms, metadata=None, limit_us=now_us + LIMIT_US,
-                enters_on_offer=act.enters, on_done=self._done,
+                on_done=self._done,
             )  # fmt: skip
             self._wanted.append(wanted)
             core.acquire(wanted, now_us)

@@ -19,18 +19,17 @@ SESSION_STEP_US = 400_000
 """The corresponding time step for 1 s sessions."""
 
 _OWN = Act("acquire", "r", 100)
-_WAIT = Act("acquire", "r", 100, 60_000, enters=True)
-"""It enters on an offer that comes within 44 ms, and renews a later one first."""
+_WAIT = Act("acquire", "r", 100, 60_000)
 _IN_SESSION = Act("acquire", "r")
-_WAIT_IN_SESSION = Act("acquire", "r", 0, 60_000, enters=True)
+_WAIT_IN_SESSION = Act("acquire", "r", 0, 60_000)
 _RELEASE = Act("release")
 _GIVE_UP = Act("give_up")
 _BREAK = Act("break")
 _END_SOFTLY = Act("end_softly", "r")
-_READ = Act("acquire", wait_ms=60_000, claims=(("r", 1, 0),), enters=True)
+_READ = Act("acquire", wait_ms=60_000, claims=(("r", 1, 0),))
 _WRITE_SOON = Act("acquire", "r", 0, STEP_US // 1_000)
 """A writer whose wait times out in the first step of time, unless it gives up before."""
-_A_AND_B = Act("acquire", wait_ms=60_000, claims=(("a", 1, 1), ("b", 1, 2)), enters=True)
+_A_AND_B = Act("acquire", wait_ms=60_000, claims=(("a", 1, 1), ("b", 1, 2)))
 _B_AND_A = Act("acquire", wait_ms=60_000, claims=(("b", 2, 4), ("a", 1, 0)))
 _ONLY_B = Act("acquire", wait_ms=60_000, claims=(("b", 2, 4),))
 """It fits beside `_B_AND_A`, but not beside `_A_AND_B`, and may overtake neither."""
@@ -114,19 +113,6 @@ WORLDS: dict[str, Callable[[str], World]] = {
         name,
         [[_OWN, _RELEASE], [_WAIT]],
         LeaseBounds(step_us=STEP_US, steps=4, elections=1, moves=1),
-    ),
-    "offer-inherited": lambda name: _leases(
-        name, [[_OWN, _WAIT, _RELEASE]], LeaseBounds(step_us=60_000, steps=2, elections=1)
-    ),
-    "offer-in-session": lambda name: _leases(
-        name,
-        [[_IN_SESSION, _WAIT_IN_SESSION, _RELEASE]],
-        LeaseBounds(step_us=1_050_000, steps=2, slow=2, session_ttl_ms=5_000),
-    ),
-    "offer-cut": lambda name: _leases(
-        name,
-        [[_IN_SESSION, _WAIT_IN_SESSION, _RELEASE, _END_SOFTLY, _BREAK]],
-        LeaseBounds(step_us=510_000, steps=2, session_ttl_ms=1_000),
     ),
     "cut": lambda name: _leases(
         name,

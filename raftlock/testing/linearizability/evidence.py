@@ -10,8 +10,6 @@ NO_EFFECT = frozenset(
     ("BAD_REQUEST", "FORBIDDEN", "QUOTA_EXCEEDED", "UNAUTHENTICATED", "OVERLOADED", "NO_QUORUM")
 )
 """Refusals that a client reports as final only when no attempt took effect (R4)."""
-STILL_GRANTED = frozenset(("ENDING", "HELD", "OFFERED"))
-"""Refusals of a request for a token that show its grant to exist. An offer may be in use (P8)."""
 
 
 @dataclass(slots=True)
@@ -67,7 +65,7 @@ def shown_tokens(op: Operation) -> tuple[int, ...]:
         return ()
     if op.f == "get":
         tokens = op.told.get("holder_tokens") or [op.holder_token or op.told.get("token")]
-    elif op.outcome is Outcome.OK or (op.f != "acquire" and op.status in STILL_GRANTED):
+    elif op.outcome is Outcome.OK or (op.f != "acquire" and op.status in ("ENDING", "HELD")):
         tokens = [op.token]
     else:
         tokens = [op.holder_token]

@@ -15,8 +15,7 @@ Without it, the acquire is exclusive. The other operations on a grant may use an
 A response's `value` has `status` and, where they apply, `token`, `holder_token`, `deadline_ns` (until when the client relies on
 the lock; guarantee 10), `queued_ns` (when it learned that it was queued) and `keys` (how many request keys an acquire may have
 used; 1 by default). A refused acquire of several names adds the `resource` that `holder_token` holds. For a get,
-`holder_token` is the oldest holder, and `holder_tokens` may list them all. An acquire that entered on an offer (P8) is `ok`,
-with the offer's deadline. A check that finds an offer is a `fail` with the status OFFERED, which shows that the grant exists.
+`holder_token` is the oldest holder, and `holder_tokens` may list them all.
 """
 
 import json

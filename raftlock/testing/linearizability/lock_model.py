@@ -12,13 +12,7 @@ import bisect
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from raftlock.testing.linearizability.evidence import (
-    STILL_GRANTED,
-    ends_at_once,
-    gather,
-    shown_name,
-    shown_tokens,
-)
+from raftlock.testing.linearizability.evidence import ends_at_once, gather, shown_name, shown_tokens
 from raftlock.testing.linearizability.history import Claim, Operation, Outcome
 
 WAYS_MAX = 2_000
@@ -84,7 +78,7 @@ class LockModel:
             return states
         if op.f == "get":
             return [after for s in states for after in self._listed(s, op)]
-        if op.outcome is Outcome.FAIL and op.status not in STILL_GRANTED:
+        if op.outcome is Outcome.FAIL and op.status not in ("ENDING", "HELD"):
             return [after for s in states for after in self._not_held(s, op)]
         if op.outcome is Outcome.OK and ends_at_once(op):
             return [_without(s, {op.token}) for s in states]

@@ -70,25 +70,6 @@ BUGS: tuple[Mutant, ...] = (
         ),
     ),
     Mutant(
-        name="an offer counted from its arrival",
-        breaks="the client's deadline ignores the time that an offer spent in transit (P8)",
-        edits=(
-            Edit(
-                f"{_ACQUIRE}._offered",
-                "deadline_us = self._ask.first_us + offer_us",
-                "deadline_us = now_us + offer_us",
-            ),
-        ),
-        profiles=("default", "network", "everything"),
-    ),
-    Mutant(
-        name="an offer that lasts as long as its session",
-        breaks="the client relies on a session-bound offer after it has passed on (P8)",
-        edits=(
-            Edit(f"{_LEASES}.deadline_us", "min(alive_us, handle.own_deadline_us)", "alive_us"),
-        ),
-    ),
-    Mutant(
         name="an answer older than what is known makes a handle",
         breaks="a delayed response gives the client a lock that has since been detached from its session (L9)",
         edits=(

@@ -175,9 +175,6 @@ SITUATIONS: tuple[str, ...] = (
     "a client misses an event and lists its session",
     "a client loses a lock at its own deadline",
     "a client learns that its lock was taken away",
-    "a client enters on an offer",
-    "a client releases an offer that it has not taken up",
-    "a client loses an offer that it has entered",
     "a handle is frozen until its deadline",
     "a client sleeps past its lease",
 )

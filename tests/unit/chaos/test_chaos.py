@@ -159,10 +159,9 @@ def test_a_run_that_tried_too_little_has_not_passed(tmp_path: Path) -> None:
         "service afterwards": True,
         "enough was tried": False,
     }
-    first, second, third, *_, last = checks[-1].problems
-    assert (first, second, third, last) == (
+    first, second, *_, last = checks[-1].problems
+    assert (first, second, last) == (
         "only 1 locks held, of at least 50",
-        "only 0 entered on an offer, of at least 1",
         "only 0 register writes, of at least 25",
         "only 0 faults, of at least 1",
     )

@@ -341,15 +341,3 @@ def test_a_stream_that_differs_from_another_is_found(tmp_path, seen, problem):
 def test_what_all_watchers_get_wrong_is_found_by_the_history(tmp_path, seen, problem):
     assert watch_problems(tmp_path, seen, seen) == ""
     assert problem in watch_problems(tmp_path, seen, seen, history=True)
-
-
-@pytest.mark.parametrize("entered", [True, False])
-def test_only_a_grant_that_was_entered_may_end_as_an_offer(tmp_path, entered):
-    offered = Seen("offered", 2, 1, "r", 2, "b", offer=True)
-    ended = Seen("ended", 4, 1, "r", 2, "b", cause="released", offer=True)
-    write_stream(tmp_path, "w", [*START, CHANGES[0], offered, ended, CHANGES[-1]])
-    ops = [acquire("r", "b", 10, 11, 2, offer=entered)]
-
-    found = streams.judge(Records(ops, [], tmp_path)).problems
-
-    assert ["was never taken up" in text for text in found] == ([] if entered else [True])

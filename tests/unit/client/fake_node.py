@@ -28,8 +28,6 @@ class Granting:
         """The answer to each lease of a renewal."""
         self.queues = False
         """Every acquire waits."""
-        self.offers = False
-        """Every acquire is answered with an offer."""
         self.refuses: tuple[Any, ...] = ()
         """What every acquire and check is answered, if anything."""
         self.refuses_sessions: tuple[Any, ...] = ()
@@ -84,7 +82,7 @@ class Granting:
             case Op.ACQUIRE | Op.ACQUIRE_CLAIMS:
                 token = next(self._tokens)
                 self._ttls_ms[token] = request[7]
-                return (int(Status.OFFERED) if self.offers else ok, True, self.count, token, 1)
+                return (ok, True, self.count, token, 1)
             case Op.RENEW:
                 return (ok, True, tuple(self._renewed(token) for _, token in request[2]))
             case Op.CHANGE_TTL if request[5] != self.rev:

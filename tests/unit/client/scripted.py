@@ -61,9 +61,9 @@ class Wanted:
 def next_us_of_all(core: ClientSession) -> int | None:
     """Return when a client's tick has work, by looking at every handle and every ask that it has."""
     asking, held = core.asking, core.handles
-    times = [h.reading_until_us or core.deadline_us(h) for h in held] + core._sessions.due_us()
+    times = [core.deadline_us(handle) for handle in held] + core._sessions.due_us()
     for handle in held:
-        renews = handle.renews and (handle.offer or not handle.in_session) and not handle.frozen
+        renews = handle.renews and not handle.in_session and not handle.frozen
         if asking.connected and renews and not handle.renewing:
             times.append(handle.next_renew_us)
     for ask in asking._asks:
@@ -71,7 +71,7 @@ def next_us_of_all(core: ClientSession) -> int | None:
         if ask.until_us is not None:
             times.append(ask.until_us)
         if ask.request_id:
-            times.append(max(ask.sent_us, asking._arriving_us) + ATTEMPT_TIMEOUT_US)
+            times.append(ask.sent_us + ATTEMPT_TIMEOUT_US)
         elif carried and not ask.parked:
             times.append(ask.due_us)
     return min(times, default=None)

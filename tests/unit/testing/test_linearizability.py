@@ -280,13 +280,6 @@ def test_each_key_that_an_acquire_gave_up_explains_one_token(
     assert check_history([acquired(0, 0, 90, 5, 900, keys=keys), *shown]).passed == possible
 
 
-@pytest.mark.parametrize(("status", "possible"), [("OFFERED", True), ("NOT_HELD", False)])
-def test_a_check_may_find_an_offer_that_is_in_use(status, possible):
-    check = op(1, "check", 20, 30, {"token": 5}, {"status": status}, Outcome.FAIL)
-
-    assert check_history([acquired(0, 0, 10, 5, 900), check]).passed == possible
-
-
 def test_an_offer_that_was_taken_away_at_once_needs_no_other_origin() -> None:
     """Its client asks again, in no time that would show it."""
     forced = op(1, "force_release", 10, 20, {"token": 4, "now": True}, {"status": "OK"})

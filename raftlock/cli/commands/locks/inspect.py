@@ -60,8 +60,8 @@ def get(name: str, stale: bool, as_json: bool, endpoints: str, timeout: float) -
     """Show who holds a lock, and who waits for it.
 
     Prints the holders of the lock NAME, its queue, and who was recently forced out of it, by whom and why. The
-    state is `held`, `offered` (handed to a waiter, which may already be using it) or `ending` (force-released, and
-    freed when its lease expires). `principal` is the holder's authenticated name, if any.
+    state is `held`, `offered` (being handed to the next waiter) or `ending` (force-released, and freed when its
+    lease expires). `principal` is the holder's authenticated name, if any.
 
     With --json, the top-level keys describe the oldest holder, and `holders`, `queue` and `forcings` list them all.
 

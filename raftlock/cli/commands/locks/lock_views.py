@@ -86,8 +86,6 @@ def _fields(info: LockInfo) -> str:
     }
     if not info.metadata:
         cells["metadata"] = "{}"
-    if info.offer:
-        cells["state"] += " (its waiter may already be using it)"
     width = max(map(len, cells)) + 1
     return "\n".join(f"{name + ':':<{width}} {cell}" for name, cell in cells.items())
 

@@ -153,8 +153,6 @@ class SimClient(SimProcess[ClientSession]):
     def release(self, handle: Handle, now_us: int) -> None:
         """Release a lock."""
         self.note(f"releases {handle.resource} {handle.token}")
-        if handle.offer:
-            self._world.saw("a client releases an offer that it has not taken up")
         called_us = self._world.now_us
         self._record("release", handle.resource, handle.token, called_us, "")
         self.core.release(handle, now_us, partial(self._released, handle, called_us))
@@ -179,14 +177,9 @@ class SimClient(SimProcess[ClientSession]):
         )
 
     def change_ttl(self, handle: Handle, ttl_ms: int) -> None:
-        """Change the ttl of a lock that is still held, after taking it up if it is an offer."""
+        """Change the ttl of a lock that is still held."""
         now_us = self.now_us()
-        if handle.state is not HandleState.HELD or not handle.ttl_us:
-            return
-        if handle.offer and not handle.frozen:
-            again = partial(self.change_ttl, handle, ttl_ms)
-            self.core.after_take_up(handle, lambda _: self.at(now_us, again))
-        else:
+        if handle.state is HandleState.HELD and handle.ttl_us:
             self.note(f"changes the ttl of {handle.token} to {ttl_ms}")
             self.core.change_ttl(handle, ttl_ms, now_us, now_us + ASK_US, lambda _: None)
 
@@ -244,8 +237,6 @@ class SimClient(SimProcess[ClientSession]):
             self._acquire_failed(wanted, result)
             return
         self.note(f"holds {handle.resource} {handle.token} rev {handle.rev}")
-        if handle.offer:
-            self._world.saw("a client enters on an offer")
         handle.on_lost = self._lost_handle
         self._record("acquire", handle.resource, handle.token, called_us, "OK")
         self._monitor.holds(self, handle, [Claim(*claim) for claim in wanted.claims])
@@ -254,8 +245,6 @@ class SimClient(SimProcess[ClientSession]):
 
     def _lost_handle(self, handle: Handle) -> None:
         self.note(f"loses {handle.resource} {handle.token}: {handle.why_lost}")
-        if handle.offer:
-            self._world.saw("a client loses an offer that it has entered")
         until_us = self._world.now_us + min(0, self.real_us_until(self.core.deadline_us(handle)))
         self._monitor.history.add(
             Done(

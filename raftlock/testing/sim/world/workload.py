@@ -17,8 +17,6 @@ from raftlock_wire.messages import Op
 WANTED_MAX = 3
 QUERY_CHANCE = 0.3
 """The fraction of steps in which a client also sends queries."""
-ENTER_CHANCE = 0.7
-"""The fraction of acquires that may enter on an offer (P8). The others renew first."""
 SHARED_NAMES = ("s0", "s1")
 """Seldom taken exclusively, so that they often have several holders."""
 TERMS = ((1, 0),) * 6 + ((1, 1), (1, 2), (1, 3), (1, 3), (1, 5), (2, 3), (2, 5), (3, 5))
@@ -217,9 +215,8 @@ class Workload:
             wait_ms=wait_ms,
             metadata={"of": "sim"} if rng.random() < 0.1 else None,
             limit_us=now_us + wait_ms * 1_000 + rng.choice([30_000, 200_000, 2_000_000]),
-            on_done=lambda result: self._acquired(wanted, result),
+            on_done=lambda result: self._client.done(wanted, result),
             renews=rng.random() < 0.8,
-            enters_on_offer=rng.random() < ENTER_CHANCE,
         )
         self._client.acquire(wanted, now_us)
         if rng.random() < 0.04:
@@ -229,29 +226,6 @@ class Workload:
         if rng.random() < 0.05:
             # Break the connection while the answer is in flight, to exercise the retry.
             self._client.drop_soon(rng.randint(200, 5_000))
-
-    def _acquired(self, wanted: Acquire, result: AcquireResult | RaftlockError) -> None:
-        """Report a result. If it is an entered offer, often do something around its take-up."""
-        client, rng = self._client, self._rng
-        client.done(wanted, result)
-        handle = result.handle if isinstance(result, AcquireResult) else None
-        if handle is None or not handle.offer:
-            return
-
-        def act() -> None:
-            if handle.state is not HandleState.HELD:
-                return
-            choice = rng.random()
-            if choice < 0.3:
-                client.release(handle, client.now_us())
-            elif choice < 0.45:
-                self._force(handle)
-            elif choice < 0.55:
-                client.change_ttl(handle, rng.choice([300, 3_000]))
-            elif choice < 0.65:
-                client.drop_soon(rng.randint(200, 5_000))
-
-        client.at(client.now_us() + rng.choice([0, rng.randint(0, 5_000)]), act)
 
 
 def _want(
@@ -279,6 +253,5 @@ def _want(
         limit_us=now_us + wait_ms * 1_000 + ASK_US,
         on_done=done,
         renews=True,
-        enters_on_offer=client.rng.random() < ENTER_CHANCE,
     )
     client.acquire(wanted, now_us)

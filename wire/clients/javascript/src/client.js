@@ -127,9 +127,9 @@ function checkWork(work, call) {
 
 /**
  * @param {Client} client @param {import("./holding/wanted.js").Wanted} wanted
- * @param {Block[]} blocks @param {boolean} forBlock
+ * @param {Block[]} blocks
  */
-async function acquireLock(client, wanted, blocks, forBlock) {
+async function acquireLock(client, wanted, blocks) {
   const { router, only, timeout } = client;
   const { claims, wait, signal } = wanted;
   const waitUntil = client.clock.now() + wait;
@@ -139,7 +139,7 @@ async function acquireLock(client, wanted, blocks, forBlock) {
   };
   const patience = { until: waitUntil + timeout, failure: "cannot open a session", signal };
   const lease = await router.on(where, patience, ({ holder }) =>
-    holder.acquire(wanted, blocks, forBlock, waitUntil),
+    holder.acquire(wanted, blocks, waitUntil),
   );
   return new Lock(lease, client);
 }
@@ -223,7 +223,7 @@ export class Client {
     checkOptions(options, ACQUIRE_OPTIONS, "acquire");
     const wanted = wantedOf(names, options);
     const blocks = mayBeNested(this, wanted) ? await enclosing(this) : [];
-    return await acquireLock(this, wanted, blocks, false);
+    return await acquireLock(this, wanted, blocks);
   }
 
   /**
@@ -246,13 +246,7 @@ export class Client {
   /**
    * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
    * because someone else may hold the lock from then on. The acquires that `work` awaits take
-   * part in deadlock detection, and can be `reentrant`.
-   *
-   * After a short wait, `work` starts once the renewal that confirms the handover has been sent.
-   * Until its answer is read, `lock.held` and `lock.remaining` go by a lease of at most 2 seconds,
-   * and other clients' checks of the token may fail. `lock.check()` waits for that answer.
-   *
-   * Throws what `acquire` throws, and also:
+   * part in deadlock detection, and can be `reentrant`. Throws what `acquire` throws, and also:
    *
    * @template T
    * @param {Names} names
@@ -274,7 +268,7 @@ export class Client {
       const wait = Math.max(Math.round(wanted.wait - entered.waited), 0);
       return await this.withLock(names, { ...options, wait }, work);
     }
-    const lock = await acquireLock(this, wanted, blocks, true);
+    const lock = await acquireLock(this, wanted, blocks);
     let result;
     try {
       result = await new Block(lock).run(work);
@@ -323,10 +317,6 @@ export class Client {
    * @returns {Promise<boolean>}
    */
   async check(name, token) {
-    for (const { holder } of this.router.used.values()) {
-      const own = holder.leases.get(tokenOf(token));
-      if (own?.offer && own.claims.some((claim) => claim.name === name)) await own.takeUp?.promise;
-    }
     return (await ask(this, Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
   }
 

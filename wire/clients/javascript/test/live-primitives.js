@@ -1,7 +1,6 @@
 /** Claims, deadlocks, watches and elections against real nodes. live.test.js runs these. */
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -164,53 +163,3 @@ live(
     assert.deepEqual([error instanceof LockLost, error.forcing.reason], [true, "maintenance"]);
   },
 );
-
-for (const ttl of [10_000, 0]) {
-  live(`a block begins on an offer, and takes it up; ttl ${ttl}`, async ({ a, b, c, x }) => {
-    const work = async (lock) => {
-      const onOffer = lock.remaining < 2_000;
-      const refused = await c.tryAcquire(x);
-      while (lock.held && lock.remaining < 2_000) await sleep(5);
-      return { onOffer, refused, checked: await c.check(x, lock.token) };
-    };
-    let seen;
-    // On a busy machine a handover can take so long that the offer is renewed first, or expires.
-    for (let round = 0; round < 20 && !seen?.onOffer; round += 1) {
-      const first = await a.acquire(x);
-      const block = b.withLock(x, { ttl, ...WAIT }, work).catch((error) => {
-        if (!(error instanceof LockLost)) throw error;
-      });
-      await queued(a, x, 1);
-      await first.release();
-      seen = await block;
-    }
-
-    assert.deepEqual(
-      [seen, await c.get(x)],
-      [{ onOffer: true, refused: null, checked: true }, null],
-    );
-  });
-}
-
-live("a block that stalls the event loop for longer than its offer keeps the lock", async (it) => {
-  const { a, b, x } = it;
-  const rival = `
-    import { Client } from ${JSON.stringify(import.meta.resolve("../src/index.js"))};
-    await using client = new Client({ endpoints: process.env.RAFTLOCK_ENDPOINTS });
-    const got = client.acquire(process.argv[1], { wait: 2_500 }).then(() => "acquired");
-    process.stdout.write(await got.catch((error) => error.reason));
-  `;
-  const args = ["--input-type=module", "--eval", rival, x];
-  const work = (lock) =>
-    lock.remaining < 2_000 && execFileSync(process.execPath, args, { encoding: "utf8" });
-  let outcome = false;
-  // On a busy machine a handover can take so long that the offer is renewed first.
-  for (let round = 0; round < 20 && !outcome; round += 1) {
-    const first = await a.acquire(x);
-    const block = b.withLock(x, { ttl: 60_000, ...WAIT }, work);
-    await queued(a, x, 1);
-    [outcome] = await Promise.all([block, first.release()]);
-  }
-
-  assert.deepEqual([outcome, await a.get(x)], ["timeout", null]);
-});

@@ -260,13 +260,7 @@ export declare class Client {
     /**
      * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
      * because someone else may hold the lock from then on. The acquires that `work` awaits take
-     * part in deadlock detection, and can be `reentrant`.
-     *
-     * After a short wait, `work` starts once the renewal that confirms the handover has been sent.
-     * Until its answer is read, `lock.held` and `lock.remaining` go by a lease of at most 2 seconds,
-     * and other clients' checks of the token may fail. `lock.check()` waits for that answer.
-     *
-     * Throws what `acquire` throws, and also:
+     * part in deadlock detection, and can be `reentrant`. Throws what `acquire` throws, and also:
      *
      * @template T
      * @param {Names} names

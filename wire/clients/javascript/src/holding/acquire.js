@@ -37,14 +37,12 @@ import { quotaError } from "../quotas.js";
  * @property {number} wait
  * @property {Record<string, string> | null} metadata
  * @property {[string, number][]} holding the grants that the caller keeps while it waits (rule P6)
- * @property {boolean} entersOnOffer the caller need not wait until an offer is taken up (rule P8)
  *
  * @typedef {object} Grant
  * @property {number} token
  * @property {number} rev
  * @property {number} deadline its own; Infinity if only its session ends it
  * @property {boolean} [renewNow]
- * @property {import("../net/cluster.js").Written} [takeUp] it is an offer, and this RENEW takes it up
  *
  * @typedef {{grant: Grant} | {refused: Error} | {cancel: Error} | {expired: true}} Outcome
  * `refused`: it ended, and nothing is left. `cancel`: it must be cancelled before the error is
@@ -168,7 +166,7 @@ export class Acquire {
           break;
         }
         case Status.OFFERED:
-          return this.#offered(answer, pauses);
+          return this.#takeUp(answer.token, pauses);
         case Status.QUEUED: {
           const woken = await this.#queued();
           if (woken === STOPPED) return { cancel: this.#reason("timeout") };
@@ -176,7 +174,7 @@ export class Acquire {
           if (woken.code === Event.TIMEOUT)
             return { refused: new NotAcquired(this.label, { reason: "timeout" }) };
           if (woken.code === Event.DEADLOCK) return this.#deadlocked(woken.cycle);
-          return this.#offered(woken, pauses);
+          return this.#takeUp(woken.token, pauses);
         }
         default:
           return this.#ended(answer);
@@ -289,34 +287,6 @@ export class Acquire {
   /** @param {number} token @param {number} rev @returns {Outcome} */
   #inSession(token, rev) {
     return { grant: { token, rev, deadline: Number.POSITIVE_INFINITY } };
-  }
-
-  /**
-   * Rule P8: use an offer as a short lease, if at least half of it is left once its take-up is
-   * written. The caller may block the event loop from then on. Otherwise renew first.
-   *
-   * It counts from the first attempt, which no leader can have applied before it was sent. Counting
-   * from its arrival would make two holders: a delayed offer may have passed on already.
-   *
-   * @param {Record<string, any>} offered the answer or the event @param {Backoff} pauses
-   * @returns {Promise<Outcome>}
-   */
-  async #offered({ token, rev, count }, pauses) {
-    const { session, wish } = this;
-    const span = Math.min(wish.ttl || session.ttl, Limits.OFFER_MS_MAX);
-    const deadline = this.first + span - margin(span);
-    const usable = () => {
-      // Rule L9: a later event, which found no lease to tell, may have ended it.
-      if (wish.ttl === 0 && count < session.hi) return false;
-      const end = wish.ttl === 0 ? Math.min(deadline, session.alive) : deadline;
-      return end - this.clock.now() >= span / 2 && !this.stopReason;
-    };
-    if (wish.entersOnOffer && usable()) {
-      const writing = this.cluster.write(Op.RENEW, [[[this.name, token]]]);
-      const takeUp = await this.clock.within(writing, span / 2, this.stopping.signal);
-      if (takeUp && usable()) return { grant: { token, rev, deadline, takeUp } };
-    }
-    return this.#takeUp(token, pauses);
   }
 
   /**

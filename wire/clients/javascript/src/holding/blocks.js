@@ -48,12 +48,6 @@ export class Block {
   async run(work) {
     const { lock, frame } = this;
     const named = { [frame]: async () => await started.run([this, ...openBlocks()], work, lock) };
-    const { lease } = lock;
-    if (lease.overdue) {
-      // Another block has stalled the event loop since this one got its offer.
-      await lease.takeUp?.promise;
-      if (lock.lost) throw lock.signal.reason;
-    }
     let result;
     try {
       result = await named[frame]();
@@ -62,7 +56,6 @@ export class Block {
       // A branch outlives its block if a sibling in Promise.all rejects. It still needs the lock.
       if (this.inner.size > 0) await Promise.all(this.inner);
     }
-    if (lease.overdue) await lease.takeUp?.promise;
     if (lock.lost) throw lock.signal.reason;
     return result;
   }
@@ -127,7 +120,6 @@ export function mayBeNested(client, { claims, wait }) {
 /** The blocks of a client that enclose the caller, innermost first. @param {Client} client */
 export async function enclosing(client) {
   const frames = await awaiters();
-  for (const { lock } of openBlocks()) if (lock.lease.overdue) await lock.lease.takeUp?.promise;
   return openBlocks().filter(({ lock, frame }) => isOf(client, lock) && frames.includes(frame));
 }
 

@@ -39,15 +39,13 @@ export class Holder {
    *
    * @param {Wanted} wanted
    * @param {Block[]} blocks those that enclose the caller
-   * @param {boolean} forBlock a block may begin on an offer (rule P8), unless it has a minimum hold
    * @param {number} waitUntil
    * @returns {Promise<Lease>}
    */
-  async acquire(wanted, blocks, forBlock, waitUntil) {
+  async acquire(wanted, blocks, waitUntil) {
     const { claims, metadata, signal } = wanted;
     const { owner, timeout } = this.client;
     const ttl = Math.max(wanted.ttl, wanted.minHold);
-    const entersOnOffer = forBlock && wanted.minHold === 0;
     signal?.throwIfAborted();
     const limit = waitUntil + timeout;
     // Another shard's tokens mean nothing here.
@@ -62,7 +60,7 @@ export class Holder {
       const left = Math.max(Math.round(waitUntil - this.clock.now()), 0);
       const wait = Math.min(left, Limits.WAIT_MS_MAX);
       const holding = wait > 0 ? holdingOf(kept) : [];
-      const wish = { claims, owner, ttl, wait, metadata, holding, entersOnOffer };
+      const wish = { claims, owner, ttl, wait, metadata, holding };
       const acquire = new Acquire(this.cluster, session, wish, limit);
       try {
         return await this.#run(acquire, wanted);
@@ -141,8 +139,7 @@ export class Holder {
   }
 
   /** @param {Wanted} wanted @param {Acquire} acquire @param {import("./acquire.js").Grant} grant */
-  #hold({ claims, ttl, minHold }, { session, wish }, grant) {
-    const { token, rev, deadline, renewNow = false, takeUp } = grant;
+  #hold({ claims, ttl, minHold }, { session, wish }, { token, rev, deadline, renewNow = false }) {
     const holdUntil = this.clock.now() + minHold;
     const lease = new Lease({
       clock: this.clock,
@@ -152,7 +149,6 @@ export class Holder {
       ttl: wish.ttl,
       session,
       deadline,
-      offer: takeUp !== undefined,
       onEnd: (ended) => {
         this.leases.delete(token);
         this.renewer.remove(ended);
@@ -160,8 +156,7 @@ export class Holder {
       tell: (ended) => this.#releaseAfter(ended, holdUntil),
     });
     this.leases.set(token, lease);
-    if (takeUp) this.renewer.addOffer(lease, takeUp);
-    else if (minHold > ttl) {
+    if (minHold > ttl) {
       bringDown(this.cluster, lease, ttl, holdUntil).then(
         (renews) => renews && this.renewer.add(lease, false),
       );

@@ -3,7 +3,7 @@
  * sends nothing.
  */
 
-import { afterReading, margin } from "../clock.js";
+import { margin } from "../clock.js";
 import { LockLost } from "../errors.js";
 import { publicForcing } from "../infos.js";
 import { Status } from "../wire/protocol.js";
@@ -24,11 +24,10 @@ export class Lease {
    * @param {number} grant.ttl 0: it lives in `session`
    * @param {import("./session.js").Session} grant.session
    * @param {number} grant.deadline of its own; Infinity if only the session ends it
-   * @param {boolean} grant.offer it lasts only until `deadline` unless it is taken up (rule P8)
    * @param {(lease: Lease) => void} grant.onEnd
    * @param {(lease: Lease) => Promise<number | undefined>} grant.tell sends RELEASE; the status that answered it, or undefined: none did
    */
-  constructor({ clock, claims, token, rev, ttl, session, deadline, offer, onEnd, tell }) {
+  constructor({ clock, claims, token, rev, ttl, session, deadline, onEnd, tell }) {
     this.clock = clock;
     this.claims = claims;
     /** Any name identifies a grant (rule P3). */
@@ -41,9 +40,6 @@ export class Lease {
     /** @type {LeaseState} */
     this.state = "held";
     this.frozen = false;
-    this.offer = offer;
-    /** Resolves when the offer is taken up, or never will be. @type {PromiseWithResolvers<void> | undefined} */
-    this.takeUp = offer ? Promise.withResolvers() : undefined;
     /** @type {import("../errors.js").Forcing | undefined} */
     this.forcing = undefined;
     this.ownDeadline = deadline;
@@ -59,7 +55,7 @@ export class Lease {
   }
 
   get deadline() {
-    return this.session ? Math.min(this.session.alive, this.ownDeadline) : this.ownDeadline;
+    return this.session ? this.session.alive : this.ownDeadline;
   }
 
   /** Aborts with LockLost when it is lost or released. @returns {AbortSignal} */
@@ -79,14 +75,6 @@ export class Lease {
   }
 
   /**
-   * Whether it is an offer whose time has passed, while the answer to its take-up may lie unread
-   * behind a blocked event loop. `takeUp` then resolves within a turn; `held` would give it up now.
-   */
-  get overdue() {
-    return this.offer && this.state === "held" && this.clock.now() >= this.ownDeadline;
-  }
-
-  /**
    * Take an item of a RENEW's answer.
    *
    * @param {{status: number, [field: string]: any} | undefined} item
@@ -94,20 +82,14 @@ export class Lease {
    * @returns {boolean} false: ask again soon
    */
   renewed(item, sent) {
-    // An ended grant is never renewed, so even a late OK proves that an offer had no gap.
-    const takenUp = this.overdue && item?.status === Status.OK;
-    if (!takenUp && !this.held) return true;
+    if (!this.held) return true;
     switch (item?.status) {
       case Status.OK:
         this.rev = item.rev;
         // The ttl is the lease's of now: somebody may have changed it.
         if (item.ttl_ms > 0) this.ttl = item.ttl_ms;
-        if (this.frozen) return true;
-        this.ownDeadline = this.session
-          ? Number.POSITIVE_INFINITY
-          : Math.max(this.ownDeadline, sent + this.ttl - margin(this.ttl));
-        this.offer = false;
-        this.takeUp?.resolve();
+        if (!this.frozen)
+          this.ownDeadline = Math.max(this.ownDeadline, sent + this.ttl - margin(this.ttl));
         return true;
       case Status.ENDING:
         this.freeze(item.forcing);
@@ -130,12 +112,8 @@ export class Lease {
     if (this.frozen || !this.held) return;
     this.ownDeadline = this.deadline;
     this.frozen = true;
-    this.takeUp?.resolve();
-    // The cluster does not cut an offer from its session, so that still ends it.
-    if (this.session && !this.offer) {
-      this.session.leases.delete(this.token);
-      this.session = null;
-    }
+    this.session?.leases.delete(this.token);
+    this.session = null;
     this.#watch();
   }
 
@@ -173,7 +151,6 @@ export class Lease {
     if (this.state !== "held") return;
     this.state = state;
     this.cancelWatch();
-    this.takeUp?.resolve();
     this.session?.leases.delete(this.token);
     this.#why = why;
     this.#abort();
@@ -194,11 +171,8 @@ export class Lease {
     this.cancelWatch();
     if (this.ownDeadline === Number.POSITIVE_INFINITY) return;
     const left = Math.max(this.ownDeadline - this.clock.now(), 0);
-    const look = () => {
+    this.cancelWatch = this.clock.after(left, () => {
       if (this.held) this.#watch();
-    };
-    this.cancelWatch = this.offer
-      ? afterReading(this.clock, left, look)
-      : this.clock.after(left, look);
+    });
   }
 }

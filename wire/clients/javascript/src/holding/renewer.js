@@ -1,4 +1,4 @@
-/** Takes up offers, and renews leases with a ttl of their own every ttl/3, many in one RENEW. */
+/** Renews leases with a ttl of their own, every ttl/3, many in one RENEW. */
 
 import { Backoff, renewalAt } from "../clock.js";
 import { Limits, Op } from "../wire/protocol.js";
@@ -21,15 +21,6 @@ export class Renewer {
   /** @param {Lease} lease @param {boolean} atOnce */
   add(lease, atOnce) {
     this.#plan(lease, atOnce ? this.clock.now() : renewalAt(lease.deadline, lease.ttl));
-  }
-
-  /**
-   * Follow the take-up of an offer (rule P8), and renew it from then on.
-   *
-   * @param {Lease} lease @param {import("../net/cluster.js").Written} takeUp
-   */
-  async addOffer(lease, { answer, sent }) {
-    this.#answered([lease], await answer, sent);
   }
 
   /** @param {Lease} lease */
@@ -76,11 +67,6 @@ export class Renewer {
     const until = Math.min(...leases.map((lease) => lease.deadline));
     const fields = [leases.map((lease) => [lease.name, lease.token])];
     const { answer, sent } = await this.cluster.attempt(Op.RENEW, fields, { until });
-    this.#answered(leases, answer, sent);
-  }
-
-  /** @param {Lease[]} leases @param {import("../wire/frames.js").Answer | undefined} answer @param {number} sent */
-  #answered(leases, answer, sent) {
     for (const [index, lease] of leases.entries()) {
       const settled = lease.renewed(answer?.items?.[index], sent);
       if (!lease.held || lease.frozen) this.remove(lease);
@@ -92,14 +78,11 @@ export class Renewer {
   /** @param {Lease} lease @param {number} sent */
   #settled(lease, sent) {
     this.pauses.delete(lease);
-    if (lease.session) this.remove(lease);
-    else this.#plan(lease, sent + lease.ttl / 3);
+    this.#plan(lease, sent + lease.ttl / 3);
   }
 
   /** @param {Lease} lease @param {number} least */
   #soon(lease, least) {
-    // An offer has too little time left to back off.
-    if (lease.offer) this.pauses.delete(lease);
     const pauses = this.pauses.getOrInsertComputed(lease, () => new Backoff(this.cluster.random));
     this.#plan(lease, this.clock.now() + Math.max(pauses.next(), least));
   }

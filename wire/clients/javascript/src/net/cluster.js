@@ -31,8 +31,6 @@ const NOT_FORMED = "its set of shards has not formed yet; every shard must be ru
  * @property {number} attempts how many were sent
  * @property {Connection | undefined} connection
  *
- * @typedef {{answer: Promise<Answer | undefined>, sent: number}} Written A request that is on its way.
- *
  * @typedef {object} How
  * @property {number} until ask no longer than this
  * @property {Attachable} [session] attached first
@@ -242,32 +240,14 @@ export class Cluster {
   }
 
   /**
-   * Send a request once, now, and wait only until it is written to the socket.
-   *
-   * @param {number} op @param {unknown[]} fields
-   * @returns {Promise<Written | undefined>} undefined: there is no connection, or the write failed
-   */
-  write(op, fields) {
-    return new Promise((resolve) => {
-      if (!this.current) return resolve(undefined);
-      const sent = this.clock.now();
-      const answer = this.#request(this.current, op, fields, () => resolve({ answer, sent }));
-      // An answer can overtake the report of its request's write.
-      const ended = (/** @type {unknown} */ got) => resolve(got ? { answer, sent } : undefined);
-      answer.then(ended, () => resolve(undefined));
-    });
-  }
-
-  /**
    * Send a request, and leave a node that knows no leader, or that does not answer, also if its
    * caller was less patient.
    *
    * @param {Connection} connection @param {number} op @param {unknown[]} fields
-   * @param {() => void} [onWritten]
    */
-  async #request(connection, op, fields, onWritten) {
+  async #request(connection, op, fields) {
     const sent = this.clock.now();
-    const answer = await connection.request(op, fields, ANSWER_MS, onWritten);
+    const answer = await connection.request(op, fields, ANSWER_MS);
     if (answer?.final) this.dials = 0;
     const silent = !answer && this.clock.now() >= sent + ANSWER_MS;
     if (silent || answer?.status === Status.NO_QUORUM)

@@ -100,11 +100,10 @@ export class Connection {
    * frame.
    *
    * @param {number} op @param {unknown[]} fields @param {number} ms
-   * @param {() => void} [onWritten] send now, and call this if and when the operating system has the bytes
    * @returns {Promise<Answer | undefined>} undefined: no answer came; the request may or may not have its effect
    * @throws {BadRequest} if a field is not what the protocol allows
    */
-  async request(op, fields, ms, onWritten) {
+  async request(op, fields, ms) {
     const id = this.lastId + 1;
     const request = [op, id, ...fields];
     checkRequest(request);
@@ -113,9 +112,7 @@ export class Connection {
     /** @type {PromiseWithResolvers<Answer | undefined>} */
     const { promise: answered, resolve } = Promise.withResolvers();
     this.waiting.set(id, { op, resolve });
-    this.outbox.push(request);
-    if (onWritten) this.#flush(onWritten);
-    else if (this.outbox.length === 1) setImmediate(() => this.#flush());
+    if (this.outbox.push(request) === 1) setImmediate(() => this.#flush());
     const cancel = afterReading(this.clock, ms, () => resolve(undefined));
     const answer = await answered;
     cancel();
@@ -134,15 +131,10 @@ export class Connection {
     this.listener.onClose(this);
   }
 
-  /** @param {() => void} [onWritten] */
-  #flush(onWritten) {
+  #flush() {
     const requests = this.outbox;
     this.outbox = [];
-    if (this.closed || requests.length === 0) return;
-    // The return of `write` proves nothing: TLS holds bytes back behind an earlier write of this turn.
-    this.socket.write(encodeFrames(requests), (error) => {
-      if (!error && !this.socket.destroyed) onWritten?.();
-    });
+    if (!this.closed) this.socket.write(encodeFrames(requests));
   }
 
   /** @param {Buffer} chunk */
