@@ -128,6 +128,23 @@ async def test_a_lock_over_http_lives_from_acquire_to_release(caller: Caller) ->
     assert type(here[1]["ageMs"]) is int
 
 
+async def test_a_renewal_lengthens_the_ttl_and_never_shortens_it(caller: Caller) -> None:
+    """The first renewal, sent again after the longer one, stands for a delayed request."""
+    token = (await caller.acquired(1))["lockToken"]
+    grant = {"resourceId": ACQUIRE["resourceId"], "lockToken": str(token)}
+    answers = [
+        await caller.post(node_id, "renew", {**grant, "ttl": ttl})
+        for node_id, ttl in ((1, 30), (2, 600), (3, 30), (1, 900), (2, None))
+    ]
+    _, shown = await caller.get(3, "/api/v1/locks/order%3A1%2Fa%20b")
+
+    assert [(code, one.get("ttl") or one["field"]) for code, one in answers] == [
+        (200, 30), (200, 600), (400, "ttl"), (200, 900), (200, 900),
+    ]  # fmt: skip
+    assert answers[1][1]["expiresInMs"] > 500_000
+    assert (shown["ttl"], shown["expiresInMs"] > 800_000) == (900, True)
+
+
 async def test_a_lock_is_ended_for_its_holder(first_caller: Caller) -> None:
     """Only under the token where one is named, else for whoever holds it; at its expiry, or at once; the audit keeps why."""
     caller = first_caller

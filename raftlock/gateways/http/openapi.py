@@ -134,7 +134,7 @@ def document() -> dict[str, Any]:
             f"{locks}/acquire": _post(
                 "acquire", "Acquire a lock, a share of one, or several", "Acquire", _answers("Granted", 409, 422, *_WRITE), _KEY
             ),
-            f"{locks}/renew": _post("renew", "Renew a lock's lease", "Grant", _answers("Granted", 409, *_WRITE)),
+            f"{locks}/renew": _post("renew", "Renew a lock's lease", "Renewal", _answers("Granted", 409, *_WRITE)),
             f"{locks}/release": _post("release", "Release a lock", "Grant", _answers("Released", *_WRITE)),
             f"{locks}/check": _post("check", "Check whether a token holds a lock", "Grant", _answers("Checked", *_WRITE)),
             f"{locks}/force-release": _post(

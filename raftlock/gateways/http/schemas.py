@@ -46,6 +46,9 @@ def _body(kind: type[msgspec.Struct]) -> dict[str, Any]:
     """Describe a request body, in which the API's other fields are ignored."""
     (reference,), components = msgspec.json.schema_components([kind], ref_template="{name}")
     schema = _null_is_absent(reference, components)
+    if token := schema["properties"].get("lockToken"):
+        types = [token["type"]] if "lockToken" in schema["required"] else token["type"]
+        token |= {"type": [*types, "string"], "pattern": "^[0-9]{1,16}$"}
     ignored = "|".join(sorted(KNOWN_FIELDS - schema["properties"].keys()))
     return {
         **schema,
@@ -236,13 +239,13 @@ SCHEMAS: dict[str, Any] = {
             "ttl": {
                 "type": "number",
                 "minimum": 0,
-                "description": "Lease duration in seconds, as given to acquire.",
+                "description": "Lease duration in seconds.",
             },
             "expiresAt": {
                 **_MS,
                 "description": "When you must stop using the lock unless you renew it, in Unix milliseconds by the node's clock. A margin for clock drift is already subtracted.",
             },
-            "expiresInMs": {**_MS, "description": "Milliseconds until expiresAt."},
+            "expiresInMs": {**_MS, "minimum": 1, "description": "Milliseconds until expiresAt."},
         }
     ),
     "Released": _object(

@@ -15,6 +15,7 @@ from raftlock.gateways.local.acquire import Acquisition
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
 from raftlock.gateways.local.errors import (
     AuditDisabled,
+    InvalidRequest,
     NotServed,
     SeveralHolders,
     StaleSerial,
@@ -54,8 +55,8 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 STOP_POLL_S = 0.005
-SERIALS_TRIED_MAX = 8
-"""Attempts at the next serial of a grant's metadata, which concurrent changes may take first."""
+CHANGES_TRIED_MAX = 8
+"""Attempts to change a grant's metadata or TTL, each of which a concurrent change may overtake."""
 
 
 class Acquired:
@@ -195,13 +196,32 @@ class LocalClient:
             ended.set_result(None)
         return Acquired(lease, acquisition, partial(self._finish, caller, connection, acquisition))
 
-    async def renew(self, grant: Grant, caller: Caller) -> Lease:
-        """Renew a lease."""
-        reply = await self._call(caller, Priority.HOLDER, Op.RENEW, [tuple(grant)])
-        reply.expect(Status.OK)
-        ttl_ms = reply.renewed_ttl_ms()
-        deadline_s = lease_deadline_s(reply.sent_s, ttl_ms) if ttl_ms else None
-        return Lease(grant.resource, grant.token, deadline_s, ttl_ms)
+    async def renew(self, grant: Grant, caller: Caller, ttl_ms: int | None = None) -> Lease:
+        """Renew a lease, and lengthen its TTL to `ttl_ms`.
+
+        A shorter TTL is refused: a delayed request would cut a lease that a later one has promised (L8).
+        """
+        for _ in range(CHANGES_TRIED_MAX):
+            reply = await self._call(caller, Priority.HOLDER, Op.RENEW, [tuple(grant)])
+            reply.expect(Status.OK)
+            current_ms = reply.renewed_ttl_ms()
+            if ttl_ms is None or ttl_ms == current_ms:
+                deadline_s = lease_deadline_s(reply.sent_s, current_ms) if current_ms else None
+                return Lease(*grant, deadline_s, current_ms)
+            if not current_ms:
+                raise InvalidRequest("ttl: the lock lasts as long as its session; omit ttl", "ttl")
+            if ttl_ms < current_ms:
+                why = f"ttl: the TTL is {current_ms / 1_000} s and cannot be shortened; send at least that, or omit ttl"
+                raise InvalidRequest(why, "ttl")
+            # The rev ties the change to the TTL that was compared, however late it arrives.
+            items: Any = reply.read(answers.Renewed).items
+            rev = answers.LeaseState.from_array(items[0]).rev
+            reply = await self._call(caller, Priority.HOLDER, Op.CHANGE_TTL, *grant, ttl_ms, rev)
+            if reply.status is Status.OK:
+                return Lease(*grant, lease_deadline_s(reply.sent_s, ttl_ms), ttl_ms)
+            # The next renewal says what has become of the lease.
+            reply.expect(Status.HELD, Status.NOT_HELD, Status.ENDING)
+        raise NotServed(unknown=True, why="other requests keep changing the lease; try again")
 
     async def release(self, grant: Grant, caller: Caller) -> ReleaseResult:
         """Release a lock."""
@@ -215,7 +235,7 @@ class LocalClient:
         """Replace a grant's metadata, and return the change's serial."""
         grant, metadata, given = request
         serial = given or 1
-        for _ in range(SERIALS_TRIED_MAX):
+        for _ in range(CHANGES_TRIED_MAX):
             reply = await self._call(
                 caller, Priority.HOLDER, Op.CHANGE_METADATA, *grant, serial, metadata
             )

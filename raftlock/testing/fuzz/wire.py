@@ -328,7 +328,7 @@ def _http(data: bytes) -> Any:
     if "serial" in body:
         return bodies.metadata_change(body)
     if "lockToken" in body:
-        return bodies.grant(body)
+        return bodies.renewal(body) if "ttl" in body else bodies.grant(body)
     order = bodies.acquire_order(body)
     # A valid body must translate to a valid protocol acquire.
     op, *fields = acquire_fields(1, 1, order)
@@ -348,7 +348,7 @@ def _http_seeds() -> list[bytes]:
         {"resourceId": "b", "limit": 5, "weight": 2},
     ]
     claiming = [{**one, "clientId": "me", "ttl": 1} for one in (*claims, {"claims": claims})]
-    valid = (full, grant, change, *claiming)
+    valid = (full, grant, {**grant, "lockToken": str(TOKEN), "ttl": 60}, change, *claiming)
     return [json.dumps(body).encode() for body in valid] + [b'{"resourceId":"\\u00e4"}']
 
 
@@ -361,7 +361,9 @@ def _query(data: bytes) -> Any:
     bodies.bearer(path)
     if resource == "watch":
         return queries.watch(parameters, None)
-    return queries.description(resource, parameters), queries.page(parameters)
+    if parameters.keys() <= {"cursor", "limit", "stale"}:
+        return queries.description(resource, parameters), queries.page(parameters)
+    return queries.page(parameters)
 
 
 def _query_seeds() -> list[bytes]:

@@ -174,13 +174,48 @@ def test_decoding_never_fails_otherwise(value: Any) -> None:
     assert type(decoded) is dict
 
 
-@pytest.mark.parametrize("token", [0, -1, 1 << 53, "5", 1.0, True, None])
+@pytest.mark.parametrize("token", [0, -1, 1 << 53, 1.0, True, None, "", "0", "-5", " 5", "5.0", "1e3", "1_0", "\u0665", str(1 << 53)])  # fmt: skip
 def test_a_token_is_a_whole_number(token: Any) -> None:
-    """A token is an integer of at most 53 bits, not a text."""
+    """A token is an integer of at most 53 bits."""
     with pytest.raises(Problem) as refused:
         bodies.grant({"resourceId": "r", "lockToken": token})
 
     assert refused.value.extra["field"] == "lockToken"
+
+
+@pytest.mark.parametrize(
+    ("schema", "read"),
+    [
+        ("Grant", bodies.grant),
+        ("Renewal", bodies.renewal),
+        ("MetadataChange", bodies.metadata_change),
+        ("Ending", bodies.ending),
+    ],
+)
+def test_a_token_may_be_a_decimal_string(schema: str, read: Any) -> None:
+    """In every body that has one, and the OpenAPI document allows it."""
+    token = (1 << 53) - 1
+    body = {"resourceId": "r", "lockToken": str(token), "metadata": {}, "reason": "why"}
+
+    assert read(body) == read({**body, "lockToken": token})
+    jsonschema.validate(body, SCHEMAS[schema])
+
+
+@pytest.mark.parametrize(("ttl", "ttl_ms"), [(None, None), (0.0, 0), (1.001, 1_001)])
+def test_a_renewal_may_state_a_ttl(ttl: float | None, ttl_ms: int | None) -> None:
+    """0 is what a response says of a lock that lasts as long as its session."""
+    body = {**GRANTED, "resourceId": "r", "ttl": ttl}
+
+    assert bodies.renewal(decoding.parse(json.dumps(body).encode())) == (Grant("r", 7), ttl_ms)
+    jsonschema.validate(body, SCHEMAS["Renewal"])
+
+
+def test_a_candidates_value_outside_metadata_is_refused() -> None:
+    """It would be elected without a value. Beside the same one in metadata, nothing is lost."""
+    both = {**ACQUIRE, "value": "host-5", "metadata": {"value": "host-5"}}
+
+    assert field_refused({**ACQUIRE, "value": "host-5"}) == "value"
+    assert bodies.acquire_order(both).metadata == {"value": "host-5"}
 
 
 def test_a_grant_is_a_resource_and_a_token() -> None:

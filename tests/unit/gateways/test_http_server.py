@@ -96,6 +96,28 @@ async def server() -> AsyncIterator[Server]:
     await found.http.stop()
 
 
+@pytest.mark.parametrize(
+    ("method", "path", "field"),
+    [
+        ("POST", "/api/v1/locks/acquire?blocking=true", "query"),
+        ("POST", "/api/v1/locks/force-release", "lockToken"),
+        ("GET", "/api/v1/locks/r?lockToken=7", "lockToken"),
+        ("GET", "/api/v1/leaders/r?wait=true", "wait"),
+        ("GET", "/api/v1/watch?prefix=a&prefix=b", "query"),
+        ("GET", "/statusz?shards=1", "shards"),
+    ],
+)
+async def test_input_that_would_have_no_effect_is_refused(
+    server: Server, method: str, path: str, field: str
+) -> None:
+    """Including an Idempotency-Key, which cannot make a force-release without a token safe to retry."""
+    body = json.dumps({"resourceId": "r", "ttl": 1, "clientId": "c", "reason": "why"})
+
+    status, _, problem = await server.ask(method, path, body, idempotency_key="k")
+
+    assert (status, problem.get("field")) == (400, field)
+
+
 async def test_a_bug_is_a_problem_with_the_requests_id(
     server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:

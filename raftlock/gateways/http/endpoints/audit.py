@@ -11,8 +11,8 @@ from aiohttp import web
 from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.gateways.http.endpoints.locks import caller_of
-from raftlock.gateways.http.parsing.fields import check_text, only, show, text_up_to
-from raftlock.gateways.http.parsing.queries import BETWEEN_SHARDS, number, query_of, shard
+from raftlock.gateways.http.parsing.fields import check_text, number, only, show, text_up_to
+from raftlock.gateways.http.parsing.queries import BETWEEN_SHARDS, query_of, shard
 from raftlock.gateways.http.problems import bad_field, line
 from raftlock.gateways.http.routes import GET, Routes
 from raftlock.gateways.local.model import AuditPage, AuditRequest, Caller

@@ -7,7 +7,7 @@ from aiohttp import web
 
 from raftlock.gateways.http.endpoints.locks import NO_STORE, answer, caller_of
 from raftlock.gateways.http.openapi import document
-from raftlock.gateways.http.parsing import queries
+from raftlock.gateways.http.parsing import fields, queries
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.routes import GET, Routes
@@ -84,7 +84,9 @@ class NodeHandlers:
 
     async def statusz(self, request: web.BaseRequest) -> web.Response:
         """GET /statusz?shard=: this node's status as JSON, or that of a node of another shard."""
-        shard = queries.shard(request.query, self._router.count)
+        query = queries.query_of(request.rel_url.raw_query_string)
+        fields.only(query, ("shard",))
+        shard = queries.shard(query, self._router.count)
         if shard is not None and shard != self._router.own:
             return answer(await self._status_of(shard, caller_of(request)))
         replica = self._node.replica

@@ -7,7 +7,7 @@ from typing import Any, cast
 from aiohttp import StreamReader, web
 
 from raftlock.gateways.http import views
-from raftlock.gateways.http.parsing import bodies, decoding, queries
+from raftlock.gateways.http.parsing import bodies, decoding, fields, queries
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.protocol import Protocol
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
@@ -49,14 +49,19 @@ class LockHandlers:
         # The shard of the first name refuses claims that do not all have its placement key.
         client = self._router.of(wanted.resource)
         acquired = await client.acquire(wanted, key=key, caller=caller_of(request))
+        try:
+            body = self._lease_json(acquired.lease)
+        except Problem:
+            acquired.settle(delivered=False)
+            raise
         transport = request.transport
         acquired.settle(delivered=transport is not None and not transport.is_closing())
-        return answer(self._lease_json(acquired.lease))
+        return answer(body)
 
     async def renew(self, request: web.BaseRequest) -> web.Response:
         """POST …/renew."""
-        grant = bodies.grant(await read(request))
-        lease = await self._router.of(grant.resource).renew(grant, caller_of(request))
+        grant, ttl_ms = bodies.renewal(await read(request))
+        lease = await self._router.of(grant.resource).renew(grant, caller_of(request), ttl_ms)
         return answer(self._lease_json(lease))
 
     async def release(self, request: web.BaseRequest) -> web.Response:
@@ -87,7 +92,7 @@ class LockHandlers:
 
     async def force_release(self, request: web.BaseRequest) -> web.Response:
         """POST …/force-release."""
-        ending = bodies.ending(await read(request))
+        ending = bodies.ending(await read(request), has_key="Idempotency-Key" in request.headers)
         client = self._router.of(ending.resource)
         token, ended = await client.force_release(ending, caller_of(request))
         when = "now" if ending.now else "at_expiry"
@@ -105,7 +110,9 @@ class LockHandlers:
     async def leader(self, request: web.BaseRequest) -> web.Response:
         """GET /api/v1/leaders/{resource}?stale=."""
         resource = _resource_of(request)
-        stale = queries.stale(queries.query_of(request.rel_url.raw_query_string))
+        query = queries.query_of(request.rel_url.raw_query_string)
+        fields.only(query, ("stale",))
+        stale = queries.stale(query)
         client = self._router.of(resource)
         leader, age_ms = await client.leader(resource, caller_of(request), stale=stale)
         if leader is None:
@@ -133,7 +140,10 @@ class LockHandlers:
             "expiresInMs": None,
         }
         if lease.deadline_s is not None:
-            left_ms = max(0, int((lease.deadline_s - self._router.clock()) * 1_000))
+            left_ms = int((lease.deadline_s - self._router.clock()) * 1_000)
+            if left_ms <= 0:
+                # A caller that looks only at the status would go on to work without the lock.
+                raise Problem("unknown", "the cluster took longer than the ttl to respond; retry")
             body["expiresInMs"] = left_ms
             body["expiresAt"] = time.time_ns() // 1_000_000 + left_ms
         return body
@@ -162,6 +172,8 @@ async def read(request: web.BaseRequest, *, own_page: bool = False) -> dict[str,
             "forbidden",
             "requests with an Origin header are refused, so that web pages cannot change locks",
         )
+    if request.rel_url.raw_query_string:
+        raise bad_field("query", "a POST takes its fields from the body", "no query string")
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() != "identity":
         raise Problem(

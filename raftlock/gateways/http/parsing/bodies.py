@@ -37,6 +37,8 @@ def acquire_order(given: dict[str, Any]) -> AcquireRequest:
     if "timeout" in given and given.get("blocking") is not True:
         given = {name: value for name, value in given.items() if name != "timeout"}
     body = _read(given, structs.Acquire)
+    if "value" in given and given["value"] != (body.metadata or {}).get("value"):
+        raise bad_field("value", "a candidate's value belongs in metadata", "metadata.value")
     return AcquireRequest(
         _claims(body),
         body.client_id,
@@ -47,9 +49,16 @@ def acquire_order(given: dict[str, Any]) -> AcquireRequest:
 
 
 def grant(given: dict[str, Any]) -> Grant:
-    """Read the parsed body of a renew, a release or a check."""
+    """Read the parsed body of a release or a check."""
     body = _read(given, structs.Grant)
     return Grant(body.resource_id, body.lock_token)
+
+
+def renewal(given: dict[str, Any]) -> tuple[Grant, int | None]:
+    """Read the parsed body of a renew: the grant, and the TTL in milliseconds if it states one."""
+    body = _read(given, structs.Renewal)
+    ttl_ms = None if body.ttl is UNSET else round(body.ttl * 1_000)
+    return Grant(body.resource_id, body.lock_token), ttl_ms
 
 
 def metadata_change(given: dict[str, Any]) -> MetadataRequest:
@@ -59,12 +68,12 @@ def metadata_change(given: dict[str, Any]) -> MetadataRequest:
     return MetadataRequest(held, _metadata(body.metadata), body.serial or None)
 
 
-def ending(given: dict[str, Any]) -> ForceReleaseRequest:
-    """Read the parsed body of a force-release."""
+def ending(given: dict[str, Any], *, has_key: bool = False) -> ForceReleaseRequest:
+    """Read the parsed body of a force-release. `has_key` says that it came with an Idempotency-Key."""
     body = _read(given, structs.Ending)
-    if "lockId" in given and body.lock_token is UNSET:
-        # The caller means one grant. Ignoring lockId would end whichever grant holds the lock now.
-        problem = "this field is required if you send lockId"
+    if (has_key or "lockId" in given) and body.lock_token is UNSET:
+        # The caller means one grant, but each attempt would end whichever holds the lock by then.
+        problem = "this field is required if you send lockId or an Idempotency-Key"
         raise bad_field("lockToken", problem, fields.up_to(limits.NUMBER_MAX))
     return ForceReleaseRequest(body.resource_id, body.lock_token or None, body.reason, body.now)
 
@@ -98,6 +107,8 @@ def _read[T: Struct](given: dict[str, Any], kind: type[T]) -> T:
     """Convert a body. Refuse a name that the API does not have: it is probably misspelt."""
     if not KNOWN_FIELDS.issuperset(given):
         fields.only([name for name in given if name not in KNOWN_FIELDS], tuple(fields_of(kind)))
+    if type(token := given.get("lockToken")) is str and "lockToken" in fields_of(kind):
+        given = {**given, "lockToken": fields.number(token, "lockToken", limits.NUMBER_MAX)}
     return convert(given, kind)
 
 

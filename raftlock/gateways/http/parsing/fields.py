@@ -39,6 +39,13 @@ def check_text(value: str, field: str, size_max: int, allowed: str, *, low: int 
         raise bad_field(field, f"it is {size} bytes long", allowed)
 
 
+def number(text: str, field: str, high: int) -> int:
+    """Return the integer from 1 to `high` that a string of decimal digits states."""
+    if not (text.isascii() and text.isdigit() and len(text) <= 16 and 1 <= int(text) <= high):
+        raise bad_field(field, f"{show(text)} is not allowed", up_to(high))
+    return int(text)
+
+
 def show(value: Any) -> str:
     """Format a client's value for an error message."""
     # ASCII, so that the message can be encoded whatever the client sent.

@@ -9,9 +9,9 @@ from raftlock.gateways.http.parsing.fields import (
     NAME,
     OWNER,
     check_text,
+    number,
     only,
     show,
-    up_to,
 )
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.local.model import DescribeRequest, ListRequest
@@ -48,9 +48,14 @@ def resource_in_path(raw: str) -> str:
 def query_of(raw: str) -> dict[str, str]:
     """Decode a query string, refusing invalid UTF-8. aiohttp would substitute U+FFFD, which names a different lock."""
     try:
-        return dict(parse_qsl(raw, keep_blank_values=True, errors="strict"))
+        pairs = parse_qsl(raw, keep_blank_values=True, errors="strict")
     except UnicodeDecodeError:
         raise bad_field("query", "not valid UTF-8", "percent-encoded UTF-8") from None
+    query: dict[str, str] = {}
+    for name, text in pairs:
+        if query.setdefault(name, text) != text:
+            raise bad_field("query", f"{show(name)} has several values", "each parameter once")
+    return query
 
 
 def page(query: Mapping[str, str]) -> ListRequest:
@@ -74,6 +79,7 @@ def page(query: Mapping[str, str]) -> ListRequest:
 
 def description(resource: str, query: Mapping[str, str]) -> DescribeRequest:
     """Read the query of a get."""
+    only(query, ("cursor", "limit", "stale"))
     return DescribeRequest(resource, *_paging(query))
 
 
@@ -105,13 +111,6 @@ def _cursors(text: str, field: str) -> tuple[Cursor, ...]:
         with contextlib.suppress(BadField):
             return tuple(cursors_in(text))
     raise bad_field(field, f"{show(text)} is not allowed", EVENT_ID)
-
-
-def number(text: str, field: str, high: int) -> int:
-    """Return a parameter that is an integer from 1 to `high`."""
-    if not (text.isascii() and text.isdigit() and len(text) <= 16 and 1 <= int(text) <= high):
-        raise bad_field(field, f"{show(text)} is not allowed", up_to(high))
-    return int(text)
 
 
 def shard(query: Mapping[str, str], count: int) -> int | None:

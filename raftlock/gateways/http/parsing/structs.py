@@ -56,6 +56,14 @@ Ttl = Annotated[
         description="Lease duration in seconds. The lock expires unless it is renewed within this time.",
     ),
 ]
+NewTtl = Annotated[
+    float,
+    Meta(
+        ge=0,
+        le=limits.TTL_MS_MAX // 1_000,
+        description="The TTL in seconds from now on; the current one by default. A shorter one is refused.",
+    ),
+]
 Timeout = Annotated[
     float,
     Meta(
@@ -147,6 +155,12 @@ class Grant(Struct, rename="camel"):
     lock_token: Token
 
 
+class Renewal(Grant):
+    """A renewal, which may lengthen the TTL."""
+
+    ttl: NewTtl | UnsetType = UNSET
+
+
 class MetadataChange(Grant):
     """The new metadata of a grant."""
 
@@ -163,4 +177,4 @@ class Ending(Struct, rename="camel", kw_only=True):
     now: Now = False
 
 
-BODIES = (Acquire, Grant, MetadataChange, Ending)
+BODIES = (Acquire, Grant, Renewal, MetadataChange, Ending)
