@@ -3,10 +3,10 @@
 Each contender has the key `name/<lease in hex>`. The one with the lowest create_revision is the
 owner, and each of the others waits for the deletion of the key just before its own.
 
-A call that is cancelled withdraws its key, which may take until there is a leader again. By then the
-client may have asked another node with the same lease, and own the lock through that very key. So a
-call that finds the key present writes it again, and a withdrawal deletes only the version that its
-own call wrote.
+Calls with the same lease share one key, and reach different nodes in any order. So a cancelled call
+deletes the key only if it knows that it created it, and nobody has written it since. A call that
+finds the key writes it again, which keeps its creator from deleting it. Any other key stays until
+Unlock or the end of its lease.
 """
 
 import asyncio
@@ -40,7 +40,6 @@ from raftlock_wire.keys import (
     TxnResult,
 )
 from raftlock_wire.requests import GrantLease, WriteKeys
-from raftlock_wire.status import Status
 
 DEFAULT_TTL_MS = 60_000
 """Of the lease for a contender that brings none. Nobody renews it."""
@@ -130,9 +129,9 @@ class Contenders:
             lease = (await self._upstream.ask(call, grant, LeaseGranted, Retry.IDEMPOTENT)).lease
         put = Put(b"%b/%x" % (name, lease), value, lease)
         check(put.key, value=value)
-        writes: list[asyncio.Future[Answer]] = []
+        creations: list[asyncio.Future[Answer]] = []
         try:
-            joined = place = await self._join(call, name, put, writes)
+            joined = place = await self._join(call, name, put, creations)
             while place.ahead is not None:
                 with KeyWatch(
                     self._upstream, call, place.ahead.key, b"", place.revision + 1
@@ -142,46 +141,38 @@ class Contenders:
             if not place.created:
                 raise lost.error()
         except RpcError, asyncio.CancelledError:
-            if writes and len(self._withdrawals) < WITHDRAWALS_MAX:
-                task = asyncio.create_task(self._withdraw(call, name, put.key, writes))
+            if creations and len(self._withdrawals) < WITHDRAWALS_MAX:
+                task = asyncio.create_task(self._withdraw(call, put.key, creations[-1]))
                 self._withdrawals.add(task)
                 task.add_done_callback(self._withdrawals.discard)
             raise
-        if writes:
+        if creations:
             self._won.append(joined.revision)
         return Won(put.key, lease, joined.created, joined.revision, place.revision)
 
     async def _join(
-        self, call: Call, name: bytes, put: Put, writes: list[asyncio.Future[Answer]]
+        self, call: Call, name: bytes, put: Put, creations: list[asyncio.Future[Answer]]
     ) -> _Place:
-        """Write the key. One that exists keeps its place."""
+        """Write the key. One that exists keeps its place. `creations` gets the attempts to create it."""
         create = Txn((created_at(put.key, 0),), (put, _youngest(name, 2)), (Range(put.key),))
         for _ in range(JOINS_MAX):
-            answer = await self._write(call, create, writes)
+            request = WriteKeys(0, create)
+            answer = await self._upstream.ask(
+                call, request, KeysResult, Retry.IDEMPOTENT, creations
+            )
             if succeeded(answer):
                 return _Place(answer.revision, answer.revision, *found_by(answer)[1:])
             (own,) = found_by(answer)
             created = own.create_revision
             if own.value == put.value and own.mod_revision in self._won:
-                writes.clear()
+                creations.clear()
                 return await self._place(call, name, put.key, created, Retry.IDEMPOTENT)
             ahead = _youngest(name, 1, up_to=created - 1)
-            answer = await self._write(
-                call, Txn((created_at(put.key, created),), (put, ahead)), writes
-            )
+            rewrite = Txn((created_at(put.key, created),), (put, ahead))
+            answer = await self._upstream.write(call, rewrite, Retry.IDEMPOTENT)
             if succeeded(answer):
                 return _Place(answer.revision, created, *found_by(answer))
         raise Failure.TOO_MANY_REQUESTS.error()
-
-    async def _write(
-        self, call: Call, txn: Txn, writes: list[asyncio.Future[Answer]]
-    ) -> KeysResult:
-        """Run a transaction, and leave in `writes` the attempts that may have written the key."""
-        request = WriteKeys(0, txn)
-        answer = await self._upstream.ask(call, request, KeysResult, Retry.IDEMPOTENT, writes)
-        if not succeeded(answer):
-            writes.pop()
-        return answer
 
     async def _place(
         self, call: Call, name: bytes, key: bytes, created: int, retry: Retry
@@ -193,30 +184,15 @@ class Contenders:
             return _Place(answer.revision, 0)
         return _Place(answer.revision, created, *found_by(answer))
 
-    # Withdrawing
-
-    async def _withdraw(
-        self, call: Call, name: bytes, key: bytes, writes: Sequence[asyncio.Future[Answer]]
-    ) -> None:
-        call = replace(call, requires_leader=False, deadline_s=None)
-        answers = [await attempt for attempt in writes]
-        with contextlib.suppress(RpcError, TimeoutError):
-            async with asyncio.timeout(WITHDRAWAL_TIMEOUT_S):
-                if isinstance(last := answers[-1], KeysResult) and succeeded(last):
-                    await self._delete(call, key, _modified_at(key, last.revision))
-                elif any(answer.status == Status.UNKNOWN for answer in answers):
-                    await self._withdraw_in_doubt(call, name, key)
-
-    async def _withdraw_in_doubt(self, call: Call, name: bytes, key: bytes) -> None:
-        """Delete a key that a later call may have written, but only while it is not the owner."""
-        for own in found_by(await self._upstream.read(call, Range(key), Retry.ENDLESS)):
-            place = await self._place(call, name, key, own.create_revision, Retry.ENDLESS)
-            if (ahead := place.ahead) is not None:
-                still_behind = created_at(ahead.key, ahead.create_revision)
-                await self._delete(call, key, _modified_at(key, own.mod_revision), still_behind)
-
-    async def _delete(self, call: Call, key: bytes, *conditions: Compare) -> None:
-        await self._upstream.write(call, Txn(conditions, (Delete(key),)), Retry.ENDLESS)
+    async def _withdraw(self, call: Call, key: bytes, creation: asyncio.Future[Answer]) -> None:
+        """Delete the key if this attempt created it, and it is unchanged."""
+        answer = await creation
+        if isinstance(answer, KeysResult) and succeeded(answer):
+            call = replace(call, requires_leader=False, deadline_s=None)
+            delete = Txn((_modified_at(key, answer.revision),), (Delete(key),))
+            with contextlib.suppress(RpcError, TimeoutError):
+                async with asyncio.timeout(WITHDRAWAL_TIMEOUT_S):
+                    await self._upstream.write(call, delete, Retry.ENDLESS)
 
     async def close(self, timeout_s: float) -> None:
         """Give the withdrawals some time to finish."""

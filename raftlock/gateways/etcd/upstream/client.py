@@ -56,8 +56,7 @@ class Upstream:
     ) -> A:
         """Return the answer that accepts a request. Raise RpcError.
 
-        `sent` gets the attempts that may have had an effect. They are answered even if the call is
-        cancelled, so that it can undo them.
+        `sent` gets the attempts. They are answered even if the call is cancelled, so that it can undo them.
         """
         attempts = Attempts(self.view, call, retry, self._now_s())
         while True:
@@ -67,8 +66,6 @@ class Upstream:
             else:
                 sent.append(attempt)
                 answer = await asyncio.shield(attempt)
-                if answer.status not in (Status.OK, Status.UNKNOWN):
-                    sent.pop()
             if not answer.status:
                 break
             await attempts.pause_after(answer)

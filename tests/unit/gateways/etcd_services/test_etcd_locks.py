@@ -1,6 +1,7 @@
 """The Lock and Election services."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -11,6 +12,7 @@ from tests.unit.gateways.etcd_services.rig import (
     CALL,
     NEEDS_LEADER,
     Client,
+    Gateway,
     cancel,
     fails,
     simulated,
@@ -30,6 +32,20 @@ async def waiting(task):
 def campaign(gateway, lease, value):
     request = pb.CampaignRequest(name=b"x", lease=lease, value=value)
     return asyncio.create_task(gateway.elections.campaign(CALL, request))
+
+
+either_service = pytest.mark.parametrize(
+    "contend", [Gateway.lock, partial(campaign, value=b"v")], ids=["Lock", "Campaign"]
+)
+
+
+async def cancel_after(task, steps):
+    """Cancel a call after some half milliseconds. Return whether it was still running."""
+    await asyncio.sleep(steps / 2_000)
+    if was_running := not task.done():
+        await cancel(task)
+    await asyncio.sleep(0.05)
+    return was_running
 
 
 @simulated
@@ -100,15 +116,57 @@ async def test_a_lock_in_flight_survives_the_leaders_death(rig):
     assert await rig.other.contenders() == [lease]
 
 
+@either_service
 @simulated
-async def test_a_waiter_that_is_cancelled_while_its_key_is_in_doubt_is_removed(rig):
+async def test_a_delayed_call_that_is_cancelled_spares_the_holder_of_its_lease(rig, contend):
+    lease, rival = await grants(rig, 2)
+    await contend(rig.other, lease)
+    excluded = await waiting(contend(rig.leader, rival))
+    steps = 0
+    while await cancel_after(contend(rig.follower, lease), steps):
+        assert await rig.leader.contenders() == [lease, rival]
+        steps += 1
+    await waiting(excluded)
+    own, _ = await rig.leader.get(b"x/", b"x0", sort_target=pb.RangeRequest.CREATE)
+    assert own.version > 2, "no call was cancelled while it rewrote the key"
+
+
+@either_service
+@simulated
+async def test_a_delayed_call_that_is_cancelled_spares_the_waiter_of_its_lease(rig, contend):
     holder, lease = await grants(rig, 2)
-    await rig.leader.lock(holder)
-    task = rig.follower.lock(lease)
+    await contend(rig.leader, holder)
+    repeated = await waiting(contend(rig.other, lease))
+    for steps in range(30):
+        await cancel_after(contend(rig.follower, lease), steps)
+    await rig.leader.revoke(holder)
+    await repeated
+
+
+@either_service
+@simulated
+async def test_a_call_whose_write_is_in_doubt_spares_the_waiter_of_its_lease(rig, contend):
+    holder, lease = await grants(rig, 2)
+    await contend(rig.leader, holder)
+    repeated = await waiting(contend(rig.other, lease))
+    delayed = contend(rig.follower, lease)
     await rig.kill_leader_before_it_answers()
-    await cancel(task)
-    await asyncio.sleep(1)
-    assert await rig.other.contenders() == [holder]
+    await cancel(delayed)
+    await asyncio.sleep(2)
+    await rig.other.revoke(holder)
+    await repeated
+
+
+@either_service
+@simulated
+async def test_the_call_that_created_a_key_spares_a_waiter_that_has_found_it(rig, contend):
+    holder, lease = await grants(rig, 2)
+    await contend(rig.leader, holder)
+    first = await waiting(contend(rig.follower, lease))
+    repeated = await waiting(contend(rig.other, lease))
+    await cancel_after(first, 0)
+    await rig.leader.revoke(holder)
+    await repeated
 
 
 @simulated
