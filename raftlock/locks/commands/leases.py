@@ -9,7 +9,7 @@ from raftlock.locks.context import Applied, Context
 from raftlock.locks.model import ClaimGrant, Grant, KeyLease, is_exclusive
 from raftlock.locks.state import State
 from raftlock.locks.store.grants import grant_size
-from raftlock.locks.versions import CLAIMS_SINCE, LOST_ON_RELEASE_SINCE
+from raftlock.locks.versions import BOTH_FORCINGS_SINCE, CLAIMS_SINCE, LOST_ON_RELEASE_SINCE
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,
@@ -172,7 +172,8 @@ def force_release(state: State, request: ForceRelease, context: Context) -> Answ
             reason=request.reason,
             wall_us=state.wall_us,
         )
-        state.forcings.add([claim.resource for claim in grant.claims], forcing)
+        names = [claim.resource for claim in grant.claims]
+        state.forcings.add(names, forcing, replaces=state.version < BOTH_FORCINGS_SINCE)
     if request.now:
         granting.revoke(state, grant, Transition.FORCED, context.applied)
         _tell_session(state, grant, Event.LOST, context.applied)

@@ -84,7 +84,7 @@ def claimed(number: int, page: Mapping[int, ClaimGrant]) -> bytes:
 
 def forcings(state: State) -> list[bytes]:
     """Return the chunk of the remembered forcings, if there are any."""
-    kept = [(resource, forcing) for (resource, _), forcing in state.forcings.kept.items()]
+    kept = [(resource, forcing) for (resource, _, _), forcing in state.forcings.kept.items()]
     return [pack_own((FORCINGS, kept))] if kept else []
 
 

@@ -91,8 +91,9 @@ class SnapshotLoader[Table: State]:
                 table.grants.claimed.load_page(number, convert(grants, list[ClaimGrant]))
             case chunks.FORCINGS:
                 (forcings,) = fields
-                kept = convert(forcings, list[tuple[str, Forcing]])
-                table.forcings.kept = {(resource, one.token): one for resource, one in kept}
+                table.forcings.kept.clear()
+                for resource, forcing in convert(forcings, list[tuple[str, Forcing]]):
+                    table.forcings.add([resource], forcing)
             case chunks.PLACEMENT:
                 (table.placement,) = convert(fields, tuple[Placement])
             case chunks.KEY_SPACE:

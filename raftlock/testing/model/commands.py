@@ -31,6 +31,7 @@ FORBIDDEN: Answer = (Status.FORBIDDEN, True, ANY)
 LOST_ON_RELEASE_SINCE = 6
 BOUNDED_CANCEL_SINCE = 7
 FORCINGS_SINCE = 8
+BOTH_FORCINGS_SINCE = 11
 KEYS_SINCE = 9
 MANY_SESSIONS_SINCE = 10
 AUTO = "auto"
@@ -446,7 +447,9 @@ class Model(KeyCommands):
             return
         caller = (self._principal, self._address)
         forcing = Forcing(grant.token, grant.owner, *caller, reason, self._wall_us)
-        kept = [(name, one) for name, one in self.state.forcings if one.token != grant.token]
+        kept = list(self.state.forcings)
+        if self.version < BOTH_FORCINGS_SINCE:
+            kept = [(name, one) for name, one in kept if one.token != grant.token]
         kept += [(name, forcing) for name in grant.names]
         self.state.forcings = tuple(kept[-limits.FORCINGS_KEPT_MAX :])
 

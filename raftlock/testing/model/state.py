@@ -125,8 +125,9 @@ class State:
         return not within_limits(waiter.claim(resource), [grant])
 
     def forcing(self, resource: str, token: int) -> tuple[Forcing, ...]:
-        """Return what answers about a token end in: its forcing if that is remembered, or nothing."""
-        return tuple(one for name, one in self.forcings if (name, one.token) == (resource, token))
+        """Return what answers about a token end in: its latest forcing that is remembered, or nothing."""
+        found = [one for name, one in self.forcings if (name, one.token) == (resource, token)]
+        return tuple(found[-1:])
 
     def is_logged(self, grant: Acquire) -> bool:
         """Return whether a lease is long enough for its renewals to be logged."""

@@ -216,6 +216,18 @@ def test_transitions_tell_the_life_of_a_grant():
     ]
 
 
+@pytest.mark.parametrize(("version", "shown"), [(10, ["now"]), (11, ["now", "stuck"])])
+def test_a_forcing_that_ends_a_grant_does_not_hide_the_one_before(version, shown):
+    log = Log(version=version)
+    take(log, "ann", READ)
+    log.force("r", 1_001, now=False)
+    log.do(Op.FORCE_RELEASE, "r", 1_001, "now", True)
+
+    for table in (log.table, reloaded(log.table)):
+        assert [one.reason for one in table.forcings.latest("r")] == shown
+        assert table.forcings.get("r", 1_001).reason == "now"
+
+
 def test_only_the_latest_forcings_are_remembered(log, monkeypatch):
     monkeypatch.setattr(limits, "FORCINGS_KEPT_MAX", 2)
     for token in (1_001, 1_002, 1_003):
