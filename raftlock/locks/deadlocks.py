@@ -104,7 +104,8 @@ class Search:
         """Yield (waiter, resource, token) of the edges that lead to a waiter."""
         queues = self._state.queues.by_resource
         held = [(g, c.resource) for g in _grants_of(self._state, awaited) for c in g.claims]
-        self.steps += len(held) + len(awaited.claims)
+        named = len(awaited.holding) if type(awaited) is ClaimWaiter else 0
+        self.steps += max(len(held), named) + len(awaited.claims)
         # The origin comes first, since it is last in queues that may be too long to go through.
         for grant, resource in held:
             if _blocks(grant, self._origin, resource):

@@ -20,6 +20,8 @@ from raftlock_wire.requests import Describe
 
 PAGE_STEPS_MAX = 4_000
 """Index entries, holders or waiters that one page reads. If many have ended, the page is short."""
+STEPS_PER_ROW_MAX = 4
+"""The same for each row that a describe asks for, since admission charges it by its rows."""
 SCAN_STEPS_MAX = 20_000
 """Records whose owner one page compares, where there is no index."""
 FROM_THE_START = "!" * (RESOURCE_SIZE_MAX + 1)
@@ -41,7 +43,9 @@ def get(state: State, resource: str) -> LockInfo | None:
 def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
     """Return the totals of a resource, and one page of its holders and its queue."""
     resource = request.resource
-    found, cursor = _cut(state, _of_resource(state, resource, request.cursor), request.limit)
+    rows = _of_resource(state, resource, request.cursor)
+    steps_max = min(PAGE_STEPS_MAX, STEPS_PER_ROW_MAX * request.limit)
+    found, cursor = _cut(state, rows, request.limit, steps_max)
     load = state.grants.load(resource)
     return Description(
         id=request.id,
@@ -66,11 +70,11 @@ def list_page(
             return [], ""
         return _session_page(state, session, cursor, limit)
     rows, shown = _LISTS[by]
-    found, cursor = _cut(state, rows(state, what, cursor), limit)
+    found, cursor = _cut(state, rows(state, what, cursor), limit, PAGE_STEPS_MAX)
     return [shown(state, *one) for one in found], cursor
 
 
-def _cut(state: State, rows: Rows, limit: int) -> tuple[list[Found], str]:
+def _cut(state: State, rows: Rows, limit: int, steps_max: int) -> tuple[list[Found], str]:
     """Take one page of rows, leaving out what ended sessions have left behind."""
     page: list[Found] = []
     ending = state.sessions.ending
@@ -80,7 +84,7 @@ def _cut(state: State, rows: Rows, limit: int) -> tuple[list[Found], str]:
         of = found[0]
         if not (of.session in ending and (isinstance(of, Waiter) or state.is_orphan(of))):
             page.append(found)
-        if len(page) >= limit or steps >= PAGE_STEPS_MAX:
+        if len(page) >= limit or steps >= steps_max:
             return page, cursor
     return page, ""
 
@@ -136,7 +140,7 @@ def _of_resource(state: State, resource: str, cursor: str) -> Rows:
     """Go through the holders of a resource, and then its queue."""
     (token,), (session, slot, n, wall_us) = _numbers(cursor, 1), _numbers(cursor, 4)
     if not session:
-        for grant in state.grants.holders(resource, token):
+        for grant in state.grants.holders(resource, max(token, state.orphans_until(resource))):
             yield _cursor(grant.token), (grant, resource)
     if (queue := state.queues.by_resource.get(resource)) is None:
         return
@@ -197,7 +201,7 @@ def _held_by_owner(state: State, owner: str, cursor: str) -> Rows:
 
 def _claimed_by_owner(state: State, owner: str, after: tuple[int, ...]) -> Rows:
     pages, steps = state.grants.claimed.pages, 0
-    for number in sorted(filter((after[0] // PAGE_TOKENS).__le__, pages)):
+    for number in state.grants.claimed.page_numbers.irange(after[0] // PAGE_TOKENS):
         if steps >= SCAN_STEPS_MAX:
             yield FROM_THE_START + _cursor(number * PAGE_TOKENS, 0), None
         page = pages[number]

@@ -1,11 +1,12 @@
 """The replicated state that commands work on."""
 
 from collections.abc import Iterator
-from itertools import filterfalse
+from itertools import filterfalse, takewhile
 
 from raftlock.locks.keys.space import KeySpace
 from raftlock.locks.model import Grant, KeyLease, Queued, Settings, Waiter
 from raftlock.locks.placement import Placement
+from raftlock.locks.store.crowd import Crowd
 from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import Grants
 from raftlock.locks.store.ledger import Ledger
@@ -63,7 +64,27 @@ class State:
 
     def holders(self, resource: str) -> Iterator[Grant]:
         """Iterate over the current grants and offers of a resource, oldest first."""
-        return filterfalse(self.is_orphan, self.grants.holders(resource))
+        return filterfalse(
+            self.is_orphan, self.grants.holders(resource, self.orphans_until(resource))
+        )
+
+    def orphans_until(self, resource: str) -> int:
+        """Return a token up to which a resource has only orphans, and after which few come first."""
+        if not self.sessions.ending or (crowd := self._crowd(resource)) is None:
+            return 0
+        for orphan in takewhile(self.is_orphan, self.grants.holders(resource, crowd.orphans_until)):
+            crowd.orphans_until = orphan.token
+        return crowd.orphans_until
+
+    def has_orphans(self, resource: str) -> bool:
+        """Return whether one of a resource's holders has ended with its session."""
+        if (crowd := self._crowd(resource)) is not None:
+            return crowd.has_orphans(self.sessions)
+        return any(map(self.is_orphan, self.grants.holders(resource)))
+
+    def _crowd(self, resource: str) -> Crowd | None:
+        holders = self.grants.claimed.holders(resource) if self.grants.claimed.count else None
+        return holders.crowd if holders else None
 
     def key_lease(self, lease: int) -> KeyLease | None:
         """Return the lease of the key space that has this id."""

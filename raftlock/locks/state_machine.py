@@ -164,7 +164,7 @@ class LockTable(State):
         parts += [*self.grants.buckets, *self.index.parts()]
         claimed = self.grants.claimed
         parts += [claimed.pages, *claimed.buckets.values(), *self.queues.names_by_bucket.values()]
-        parts += [self.grants.key_leases, self.keys.by_key]
+        parts += [claimed.page_numbers, self.grants.key_leases, self.keys.by_key]
         if changes := self.changes:
             parts += changes.sessions.values()
         if stream := self.stream:

@@ -8,7 +8,7 @@ import pytest
 
 from raftlock.locks import LockTable, listing, open_sweeps, queries
 from raftlock.locks.snapshot import chunks, dirty
-from raftlock.locks.store import claimed, wait_queue
+from raftlock.locks.store import claimed, holders, wait_queue
 from raftlock.testing.checks.model import ModelChecks, plain
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, ListBy, Op, Transition
@@ -44,6 +44,7 @@ def bounded_log(seed, length):
             FORCINGS_SHOWN_MAX=rng.choice((2, 8)),
         ),
         patch.object(claimed, "PAGE_TOKENS", tokens),
+        patch.object(holders, "CROWD_MIN", (1, 3, 16)[seed % 3]),
         patch.object(wait_queue, "BLOCK_MAX", waiters),
         patch.multiple(listing, PAGE_TOKENS=tokens, PAGE_STEPS_MAX=rows, SCAN_STEPS_MAX=4 * rows),
     ):

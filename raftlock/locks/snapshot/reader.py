@@ -11,6 +11,7 @@ from raftlock.locks.placement import Placement
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import FullSnapshot, item_count, start_tracking
 from raftlock.locks.state import State
+from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import grant_size, number_of
 from raftlock.locks.store.queues import waiter_size
 from raftlock.locks.store.session import Session
@@ -91,7 +92,7 @@ class SnapshotLoader[Table: State]:
                 table.grants.claimed.load_page(number, convert(grants, list[ClaimGrant]))
             case chunks.FORCINGS:
                 (forcings,) = fields
-                table.forcings.kept.clear()
+                table.forcings = Forcings()
                 for resource, forcing in convert(forcings, list[tuple[str, Forcing]]):
                     table.forcings.add([resource], forcing)
             case chunks.PLACEMENT:

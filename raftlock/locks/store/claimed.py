@@ -7,6 +7,8 @@ are an index over these pages, and are rebuilt when a snapshot is loaded.
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 
+from sortedcontainers import SortedList
+
 from raftlock.locks.model import ClaimGrant
 from raftlock.locks.store.holders import Holders
 from raftlock.locks.store.ledger import Ledger
@@ -22,6 +24,7 @@ class ClaimedGrants:
         self._number_of = number_of
         self.pages: dict[int, dict[int, ClaimGrant]] = {}
         """By token // PAGE_TOKENS. None of them is empty."""
+        self.page_numbers = SortedList()
         self.buckets: defaultdict[int, dict[str, Holders]] = defaultdict(dict)
         self.count = 0
         self.name_count = 0
@@ -29,6 +32,11 @@ class ClaimedGrants:
     def holders(self, resource: str) -> Holders | None:
         """Return the holders of a resource, if it has any."""
         return self.buckets[self._number_of(resource)].get(resource)
+
+    def get(self, token: int) -> ClaimGrant | None:
+        """Return the grant with this token, if it is one of these."""
+        page = self.pages.get(token // PAGE_TOKENS)
+        return page.get(token) if page else None
 
     def add(self, grant: ClaimGrant) -> None:
         """Store a grant that is newer than all other holders of its resources."""
@@ -46,9 +54,7 @@ class ClaimedGrants:
         """Replace a grant by another version of it."""
         self._page_to_change(grant.token)[grant.token] = grant
         for claim in grant.claims:
-            self.buckets[self._number_of(claim.resource)][claim.resource].grants[grant.token] = (
-                grant
-            )
+            self.buckets[self._number_of(claim.resource)][claim.resource].update(grant)
 
     def remove(self, grant: ClaimGrant) -> None:
         """Remove a grant from all its resources."""
@@ -56,6 +62,7 @@ class ClaimedGrants:
         del page[grant.token]
         if not page:
             del self.pages[grant.token // PAGE_TOKENS]
+            self.page_numbers.remove(grant.token // PAGE_TOKENS)
         self.count -= 1
         for claim in grant.claims:
             bucket = self.buckets[self._number_of(claim.resource)]
@@ -81,4 +88,7 @@ class ClaimedGrants:
         number = token // PAGE_TOKENS
         for observer in self._ledger.observers:
             observer.before_page(number)
-        return self.pages.get(number) or self.pages.setdefault(number, {})
+        if number not in self.pages:
+            self.pages[number] = {}
+            self.page_numbers.add(number)
+        return self.pages[number]

@@ -6,23 +6,33 @@ from itertools import islice
 from raftlock_wire import limits
 from raftlock_wire.answers import Forcing
 
+type _Key = tuple[str, int, bool]
+
 
 class Forcings:
     """A bounded record, by resource and token. It does not count towards the table's size."""
 
     def __init__(self) -> None:
-        self.kept: dict[tuple[str, int, bool], Forcing] = {}
+        self.kept: dict[_Key, Forcing] = {}
         """The oldest first, and by whether it is the grant's second: one may block its renewals, and one end it."""
+        self._by_resource: dict[str, dict[_Key, Forcing]] = {}
 
     def add(self, resources: Iterable[str], forcing: Forcing, *, replaces: bool = False) -> None:
         """Remember a forcing under each name of its grant."""
         for resource in resources:
             first = (resource, forcing.token, False)
-            if replaces:
-                self.kept.pop(first, None)
-            self.kept[resource, forcing.token, first in self.kept] = forcing
+            if replaces and first in self.kept:
+                self._forget(first)
+            key = (resource, forcing.token, first in self.kept)
+            self.kept[key] = self._by_resource.setdefault(resource, {})[key] = forcing
             if len(self.kept) > limits.FORCINGS_KEPT_MAX:
-                del self.kept[next(iter(self.kept))]
+                self._forget(next(iter(self.kept)))
+
+    def _forget(self, key: _Key) -> None:
+        resource, _, _ = key
+        del self.kept[key], self._by_resource[resource][key]
+        if not self._by_resource[resource]:
+            del self._by_resource[resource]
 
     def get(self, resource: str, token: int) -> Forcing | None:
         """Return the latest forcing of a grant, if it is remembered."""
@@ -30,5 +40,5 @@ class Forcings:
 
     def latest(self, resource: str) -> list[Forcing]:
         """Return the latest forcings of a resource, the newest first."""
-        found = (one for (name, _, _), one in reversed(self.kept.items()) if name == resource)
+        found = reversed(self._by_resource.get(resource, {}).values())
         return list(islice(found, limits.FORCINGS_SHOWN_MAX))

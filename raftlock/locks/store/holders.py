@@ -5,10 +5,13 @@ from collections import OrderedDict
 from collections.abc import Iterator
 
 from raftlock.locks.model import ClaimGrant
+from raftlock.locks.store.crowd import Crowd
 from raftlock_wire import limits
 from raftlock_wire.requests import Claim
 
 NO_LIMIT = limits.NUMBER_MAX
+CROWD_MIN = 16
+"""From this many holders on, a resource has an index of them."""
 
 
 class Load:
@@ -28,7 +31,7 @@ EXCLUSIVE = Load(1, 1)
 class Holders(Load):
     """The grants that claim a resource. No operation takes longer because there are many."""
 
-    __slots__ = ("_limits", "grants")
+    __slots__ = ("_limits", "crowd", "grants")
 
     def __init__(self) -> None:
         self.weight, self.limit = 0, NO_LIMIT
@@ -36,6 +39,7 @@ class Holders(Load):
         """By token, oldest first. A dict would find its first entry only after all deleted ones."""
         self._limits: list[int] = []
         """The limit of each holder that has stated one, in ascending order."""
+        self.crowd: Crowd | None = None
 
     @property
     def stated_limit(self) -> int:
@@ -45,14 +49,28 @@ class Holders(Load):
     def add(self, grant: ClaimGrant, claim: Claim) -> None:
         """Add the newest holder."""
         self.grants[grant.token] = grant
+        if self.crowd is not None:
+            self.crowd.add(grant)
+        elif len(self.grants) >= CROWD_MIN:
+            self.crowd = Crowd(self.grants.values())
         self.weight += claim.weight
         if claim.limit:
             insort(self._limits, claim.limit)
         self._set_limit()
 
+    def update(self, grant: ClaimGrant) -> None:
+        """Replace a holder by another version of it."""
+        before = self.grants[grant.token]
+        self.grants[grant.token] = grant
+        if self.crowd is not None and before.ttl_ms != grant.ttl_ms:
+            self.crowd.remove(before)
+            self.crowd.add(grant)
+
     def remove(self, token: int, claim: Claim) -> None:
         """Remove a holder."""
-        del self.grants[token]
+        grant = self.grants.pop(token)
+        if self.crowd is not None:
+            self.crowd.remove(grant)
         self.weight -= claim.weight
         if claim.limit:
             # The last of equal limits, so that usually nothing has to move.
@@ -69,6 +87,5 @@ class Holders(Load):
         """Iterate over the holders with a larger token."""
         if not token:
             return iter(self.grants.values())
-        # The dict beneath has the same order, and is listed ten times as fast.
-        tokens = list(dict.keys(self.grants))
-        return map(self.grants.__getitem__, tokens[bisect_right(tokens, token) :])
+        tokens = self.crowd.tokens.irange(token + 1) if self.crowd else self.grants
+        return map(self.grants.__getitem__, filter(token.__lt__, tokens))

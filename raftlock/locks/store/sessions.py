@@ -47,7 +47,7 @@ def outcome(
 class Sessions:
     """Commands get a session from `to_change` or `live`, which tell the observers first."""
 
-    __slots__ = ("_ledger", "buckets", "by_nonce", "ending")
+    __slots__ = ("_ledger", "buckets", "by_nonce", "end_count", "ending")
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -55,6 +55,8 @@ class Sessions:
         self.by_nonce = Nonces()
         self.ending: dict[int, None] = {}
         """Ended sessions that still have locks or waiters, oldest first."""
+        self.end_count = 0
+        """How many were added to `ending` by `end`. It is not part of the replicated state."""
 
     def __iter__(self) -> Iterator[Session]:
         """Iterate over the sessions, ended ones included. They may change in between."""
@@ -101,6 +103,7 @@ class Sessions:
         session.ended = True
         del self.by_nonce[session.nonce]
         self.ending[session.session_id] = None
+        self.end_count += 1
         if self._ledger.meter is not None:
             self._ledger.meter.session(session, -1)
 

@@ -4,6 +4,7 @@ A change is encoded once and queued once for each feed, however many watchers fo
 keeps a change until its last watcher has been sent it, or is dropped for being too far behind.
 """
 
+from bisect import bisect_right
 from collections import Counter, OrderedDict
 
 from raftlock.locks import Grant
@@ -171,7 +172,8 @@ class Feeds:
         return found
 
     def _matching(self, name: str, lengths: list[int]) -> list[Feed]:
-        found = [self._by_prefix.get(name[:length]) for length in lengths if length <= len(name)]
+        fitting = lengths[: bisect_right(lengths, len(name))]
+        found = [self._by_prefix.get(name[:length]) for length in fitting]
         return [feed for feed in (self._by_name.get(name), *found) if feed is not None]
 
     def _append(self, feeds: list[Feed], place: Place, change: bytes) -> None:
