@@ -61,7 +61,7 @@ class ClientSession:
         self.nodes = dict(hello_answer[6])
         before, self.cluster_id = self.cluster_id, hello_answer[4]
         if before not in ("", self.cluster_id):
-            self._sessions.cluster_gone()
+            self.cluster_gone(now_us)
         self.asking.got_connection()
         self._sessions.connected(now_us)
         self.tick(now_us)
@@ -77,12 +77,17 @@ class ClientSession:
         self.asking.now_us = now_us
         self.asking.lost_connection(now_us)
 
-    def abandon(self, why: str, now_us: int) -> None:
-        """Lose every lock and end every call, because no connection will follow."""
-        self.disconnected(now_us)
+    def cluster_gone(self, now_us: int, why: str = "its cluster was replaced") -> None:
+        """Lose every lock and session, since the cluster that now grants their names has none of them."""
+        self.asking.now_us = now_us
         for handle in self.handles:
             self._leases.lose(handle, why, release_owed=False)
         self._sessions.cluster_gone()
+
+    def abandon(self, why: str, now_us: int) -> None:
+        """Lose every lock and end every call, because no connection will follow."""
+        self.disconnected(now_us)
+        self.cluster_gone(now_us, why)
         waiting, self._waiting = self._waiting, {}
         for acquire in waiting:
             acquire.cluster_gone()

@@ -211,6 +211,8 @@ class Calls:
     def _due_us(self, ask: Call) -> int | None:
         """Return the earliest of the call's timeout, its attempt's timeout and its next retry."""
         end_us = ask.until_us
+        if self._holds_back:
+            return end_us
         if ask.request_id:
             next_us = max(ask.sent_us, self._arriving_us) + ATTEMPT_TIMEOUT_US
         elif self._can_send(ask):
@@ -300,7 +302,7 @@ class Calls:
             self._reschedule(ask)
 
     def hold_back(self, *, holds: bool) -> None:
-        """Stop or resume sending attempts, so that those in flight can finish before a move."""
+        """Stop or resume sending attempts before a move. Those in flight do not time out meanwhile."""
         self._holds_back = holds
         for ask in self._asks:
             self._reschedule(ask)

@@ -53,7 +53,9 @@ class Connection(asyncio.Protocol):
     ) -> None:
         """With `cluster_id`, a node of another cluster refuses the hello."""
         loop = asyncio.get_running_loop()
-        self._received = received
+        self.received = received
+        self.on_stir: Callable[[], None] | None = None
+        """Is called once, when data next arrives or the connection is lost."""
         self._greeting = ClientSession.hello("raftlock-python", access_key, cluster_id)
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
@@ -73,6 +75,7 @@ class Connection(asyncio.Protocol):
         self._transport = None
         if not self.lost.done():
             self.lost.set_result(None)
+        self._stir()
         if not self.hello.done():
             self.hello.set_exception(exc or ConnectionResetError("the node closed the connection"))
             # Nobody waits for it if the attempt was cancelled, and asyncio would log that.
@@ -80,6 +83,7 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Handle the complete frames, and buffer the rest."""
+        self._stir()
         buffer = self._buffer
         buffer += data
         start = 0
@@ -97,6 +101,11 @@ class Connection(asyncio.Protocol):
             start = after
         del buffer[:start]
 
+    def _stir(self) -> None:
+        if (on_stir := self.on_stir) is not None:
+            self.on_stir = None
+            on_stir()
+
     @property
     def partial_size(self) -> int:
         """The number of bytes received of an incomplete frame."""
@@ -105,7 +114,7 @@ class Connection(asyncio.Protocol):
     def _frame(self, payload: bytes) -> None:
         if self.hello.done():
             try:
-                self._received(payload)
+                self.received(payload)
             except WireError:
                 self.close()
             return

@@ -8,7 +8,7 @@ import contextlib
 import random
 import ssl
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from raftlock.client.access_keys import AccessKey
 from raftlock.client.clock import client_now_us
@@ -18,6 +18,7 @@ from raftlock.client.net.alarm import Alarm
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
 from raftlock.client.net.credential import Credential
 from raftlock.client.net.scout import LEADER_UNREACHABLE_S, Scout
+from raftlock.client.net.suspect import Suspect
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import WireError
@@ -44,7 +45,7 @@ TIMER_STEP_S = 0.001
 SILENT_US = 150_000
 """A node that is silent for this long with a request in flight gets a probe."""
 PROBE_S = 0.2
-"""A node that does not answer a probe in this time is presumed dead, and another is tried.
+"""A node that does not answer a probe in this time may be dead, so others are tried.
 
 Together with SILENT_US, this is about as long as the cluster takes to replace a silent leader, and
 longer than a TCP retransmission.
@@ -62,6 +63,13 @@ never be idle, and pay for the detour through another region with every request.
 _NO_KEY = "access_key"
 """The entry of `failures` that is about no endpoint."""
 NO_LEADER = "the node has no leader"
+_SILENT = "the node stopped responding"
+
+
+class _Node(NamedTuple):
+    endpoint: str
+    hello_s: float
+    """How long it took to answer the hello."""
 
 
 class Guide(Protocol):
@@ -96,6 +104,11 @@ class Link:
         self._rng = rng
         self._dialer = Dialer()
         self._scout = Scout(tls)
+        self._suspect = Suspect()
+        self._position = 0
+        """The place in the rotation of addresses."""
+        self._tried = 0
+        """The number of attempts to connect since a node last knew a leader."""
         self._alarm = Alarm(self._tick)
         self._soon: asyncio.Handle | None = None
         self._runner: asyncio.Task[None] | None = None
@@ -116,9 +129,14 @@ class Link:
         return "; ".join(["no node could be reached in time", *self.failures.values()])
 
     def leave_unless(self, cluster_id: str) -> None:
-        """Drop the connection if it is to another cluster, which this one has replaced."""
-        if self.wire is not None and self._core.cluster_id != cluster_id:
-            self.wire.abort()
+        """Lose the locks and the connection if they are of a cluster that this one has replaced."""
+        if self._core.cluster_id not in ("", cluster_id):
+            self._core.cluster_gone(client_now_us())
+            self._abort()
+
+    def _abort(self) -> None:
+        if (wire := self.wire or self._suspect.wire) is not None:
+            wire.abort()
 
     def start(self) -> None:
         """Start connecting, unless already started."""
@@ -149,28 +167,72 @@ class Link:
         self.credential.close()
 
     async def _run(self) -> None:
-        """Stay connected: to the leader if it is known, otherwise to the next node in rotation."""
+        """Stay connected, preferably to the leader."""
+        loop = asyncio.get_running_loop()
+        try:
+            node = await self._connect(None, "")
+            while True:
+                began, endpoint = loop.time(), node.endpoint
+                wanted = await self._stay(node)
+                if self._core.leader_id:
+                    self._tried = 0
+                    self.failures = {e: why for e, why in self.failures.items() if e == endpoint}
+                if wanted == _SILENT:
+                    node = await self._replace(node)
+                    continue
+                self._hang_up()
+                if loop.time() - began < FOLLOW_LEADER_S:
+                    await asyncio.sleep(RECONNECT_MIN_S * (0.5 + self._rng.random()))
+                node = await self._connect(wanted, endpoint)
+        finally:
+            self._suspect.drop()
+            self._hang_up()
+
+    def _hang_up(self) -> None:
+        wire, self.wire = self.wire, None
+        if wire is not None:
+            wire.close()
+        if self._core.asking.connected:
+            self._core.disconnected(client_now_us())
+
+    async def _replace(self, node: _Node) -> _Node:
+        """Connect to whichever node answers first. If that is the silent one, nothing in flight is lost."""
+        asking = self._core.asking
+        wire, self.wire = self.wire, None
+        assert wire is not None
+        asking.hold_back(holds=True)
+        async with self._suspect.while_silent(wire, asking.silence_us(client_now_us()) / 1e6):
+            node = await self._connect(None, node.endpoint)
+        if self.wire is None:
+            self.wire = self._suspect.acquit()
+            self.failures.pop(node.endpoint, None)
+            asking.arriving(client_now_us())
+        else:
+            self._suspect.replaced()
+        asking.hold_back(holds=False)
+        self.flush()
+        return node
+
+    async def _connect(self, wanted: str | None, left: str) -> _Node:
+        """Connect to the leader at `wanted`, or to the next node in rotation that accepts the hello."""
         loop = asyncio.get_running_loop()
         pause_s = RECONNECT_MIN_S
-        position = tried = 0
-        wanted: str | None = None
-        left = ""
         while True:
             key = await self._key()
             # The membership may have changed since this client was configured. Once its endpoints
             # have all failed, also try the addresses that a node last reported.
             known = self._preferred()
-            if tried >= self._address_count(known):
+            if self._tried >= self._address_count(known):
                 known = self._all_known()
                 shards = self._guide.set
-                if shards and tried >= self._address_count(known) and self._core.is_needed:
+                if shards and self._tried >= self._address_count(known) and self._core.is_needed:
                     shards.survey_soon(key)
-            if wanted is None and known[position % len(known)] == left:
+            if wanted is None and known[self._position % len(known)] == left:
                 # Skip the node just left: a stopped process accepts connections but never answers.
-                position += 1
-            endpoint = wanted or known[position % len(known)]
-            position += wanted is None
-            earlier, tried = tried, tried + 1
+                self._position += 1
+            endpoint = wanted or known[self._position % len(known)]
+            self._position += wanted is None
+            earlier, self._tried = self._tried, self._tried + 1
             timeout_s = self._connect_timeout_s(known, earlier)
             # Skip it only once, since it may be the only reachable node.
             follows, came_from, wanted, left = wanted is not None, left, None, ""
@@ -190,12 +252,7 @@ class Link:
                 self.failures.pop(endpoint, None)
                 self._guide.greeted(self, endpoint, answer)
                 self._adopt(wire, key, answer)
-                left = endpoint
-                wanted = await self._stay(endpoint, hello_s)
-                if self._core.leader_id:
-                    tried = 0
-                    self.failures = {e: why for e, why in self.failures.items() if e == endpoint}
-                pause_s = RECONNECT_MIN_S
+                return _Node(endpoint, hello_s)
             except TimeoutError:
                 self.failures[endpoint] = f"{endpoint} did not answer within {timeout_s:g} s"
             except OSError as error:
@@ -208,27 +265,23 @@ class Link:
                 if not is_outdated:
                     self._rejection, rejected = error.details, True
             finally:
-                wire = self.wire or wire
-                wire.close()
-                if self.wire is wire:
-                    self.wire = None
-                    self._core.disconnected(client_now_us())
-                else:
+                if self.wire is not wire:
+                    wire.close()
                     # A graceful TLS shutdown would wait 30 s for a silent peer.
                     wire.abort()
             if is_outdated:
                 # This was no failure of the node, so try again at once with a new token.
                 wanted, left = (endpoint if follows else None), came_from
                 continue
-            if not follows and not left:
-                self._attempt_failed(rejected=rejected)
-            if follows and not left:
+            if follows:
                 # The leader is unreachable from here. Go back to the previous node, which forwards
                 # requests.
                 wanted = came_from
                 self._follow_from = loop.time() + LEADER_UNREACHABLE_S
+            else:
+                self._attempt_failed(rejected=rejected)
             # Most endpoints of a set are other shards', and a pause after each would add up.
-            is_searching = self._guide.set is not None and not left and tried < len(known)
+            is_searching = self._guide.set is not None and self._tried < len(known)
             if loop.time() - began < FOLLOW_LEADER_S and not is_searching:
                 await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
                 pause_s = min(pause_s * 2, RECONNECT_MAX_S)
@@ -268,20 +321,22 @@ class Link:
 
     def _adopt(self, wire: Connection, key: str | None, hello_answer: tuple[Any, ...]) -> None:
         self.credential.accepted(key, hello_answer)
+        if self._core.asking.connected:
+            self._core.disconnected(client_now_us())
         self.wire = wire
         self._core.connected(hello_answer, client_now_us())
         self.flush()
 
-    async def _stay(self, endpoint: str, hello_s: float) -> str | None:
+    async def _stay(self, node: _Node) -> str | None:
         """Use a node as `_use` does, through as many connections as the tokens' lifetimes require."""
         refreshing = None
         if self.credential.can_be_refreshed:
-            refreshing = asyncio.get_running_loop().create_task(self._refresh(endpoint))
+            refreshing = asyncio.get_running_loop().create_task(self._refresh(node.endpoint))
         try:
             while True:
                 wire = self.wire
                 assert wire is not None
-                wanted = await self._use(wire, endpoint, hello_s)
+                wanted = await self._use(wire, *node)
                 if self.wire is wire:
                     return wanted
         finally:
@@ -299,10 +354,7 @@ class Link:
                     answer = await wire.hello
                 check_hello(answer)
                 await self._quiet()
-                old, self.wire = self.wire, None
-                assert old is not None
-                old.abort()
-                self._core.disconnected(client_now_us())
+                self._abort()
                 self._adopt(wire, key, answer)
             except OSError, WireError, Unavailable, Unauthenticated:
                 # The old token is still good. If it expires first, `_run` reports what is wrong.
@@ -324,7 +376,8 @@ class Link:
 
     def _connect_timeout_s(self, known: Sequence[str], tried: int) -> float:
         count = self._address_count(known)
-        return CONNECT_TIMEOUTS_S[min(tried // count, 2)] if count > 1 else CONNECT_TIMEOUT_S
+        timeout_s = CONNECT_TIMEOUTS_S[min(tried // count, 2)] if count > 1 else CONNECT_TIMEOUT_S
+        return max(timeout_s, self._suspect.patience_s)
 
     def _attempt_failed(self, *, rejected: bool) -> None:
         """Report a rejected key only after trying every address: one access file may be stale."""
@@ -342,7 +395,7 @@ class Link:
     async def _use(self, wire: Connection, endpoint: str, hello_s: float) -> str | None:
         """Use a connection until it is lost, or its node is silent, leaderless or a follower.
 
-        Return the leader's address in the last case, and otherwise None.
+        Return the leader's address for a follower, _SILENT for a silent node, and otherwise None.
         """
         loop = asyncio.get_running_loop()
         led_at = loop.time()
@@ -362,6 +415,7 @@ class Link:
             partial_size = wire.partial_size
             # Allow for a distant node. The hello, like a probe, takes just one round trip.
             round_trip_s = min(hello_s, self._core.asking.round_trip_us / 1e6)
+            patience_s = self._suspect.patience_s
             left_s = (SILENT_US - self._core.asking.silence_us(client_now_us())) / 1e6
             if left_s > 0:
                 probed_at = None
@@ -369,15 +423,16 @@ class Link:
                 probed_at, left_s = now, PROBE_S
                 self._core.asking.probe()
                 self.flush()
-            elif (left_s := probed_at + max(PROBE_S, 2 * round_trip_s) - now) <= 0:
-                self.failures[endpoint] = f"{endpoint}: the node stopped responding"
-                return None
+            elif (left_s := probed_at + max(PROBE_S, 2 * round_trip_s, patience_s) - now) <= 0:
+                self.failures[endpoint] = f"{endpoint}: {_SILENT}"
+                return _SILENT
             if self._core.leader_id or not self._core.busy:
                 led_at = now
             elif now - led_at >= max(LEADERLESS_S, 2 * round_trip_s):
                 self.failures[endpoint] = f"{endpoint}: {NO_LEADER}"
                 return None
-            if now - leader_checked_at >= FOLLOW_LEADER_S:
+            # Among slow nodes, a move would keep renewals waiting for several of their delays.
+            if now - leader_checked_at >= FOLLOW_LEADER_S and not patience_s:
                 leader_checked_at = now
                 leader = self._core.wants_node
                 is_far = FAR_US < self._core.asking.round_trip_us < QUIET_WAIT_S * 1e6
@@ -431,7 +486,7 @@ class Link:
 
     def _tick(self) -> None:
         self._core.tick(client_now_us())
-        if self._core.asking.silent and self.wire is not None:
+        if self._core.asking.silent:
             # The node may have vanished without closing the connection. Try the next one.
-            self.wire.abort()
+            self._abort()
         self.flush()

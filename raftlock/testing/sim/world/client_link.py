@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from raftlock.client.core.core import ClientSession
 from raftlock.client.net import reconnect
+from raftlock.client.net.suspect import Suspect
 
 
 class Process(Protocol):
@@ -42,6 +43,7 @@ class SimLink(reconnect.Link):
         self._client = client
         self._core = client.core
         self._soon = self._idle = self.wire = None
+        self._suspect = Suspect()
         self._stalled_us = 0
         alarm: Any = SimpleNamespace(ring_within=self._ring_within)
         self._alarm = alarm

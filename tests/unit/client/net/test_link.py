@@ -117,22 +117,28 @@ def test_a_learnt_address_does_not_lead_into_another_cluster(named_as: str) -> N
     assert set(original.asked) == {Op.HELLO}
 
 
-def test_a_configured_endpoint_may_lead_into_a_restored_cluster() -> None:
+@pytest.mark.parametrize(
+    "options", [{}, {"ttl": 600}, {"ttl": 600, "renew": False}, {"min_hold": 600}], ids=str
+)
+def test_a_configured_endpoint_may_lead_into_a_restored_cluster(options) -> None:
     """After a restore in place the old locks are lost, and the client works on without a restart."""
     node = FarNode(0.001)
 
     async def main() -> tuple[bool, bool]:
         async with client_of(node) as client:
-            before = await client.acquire("r")
+            before = await client.acquire("r", **options)
             node.cluster_id = "restored"
             node.hang_up()
             await asyncio.sleep(1)
             after = await client.acquire("r")
             assert before is not None
             assert after is not None
+            assert (before.lost.is_set(), before.why_lost) == (True, "its cluster was replaced")
+            await before.release()
             return before.held, after.held
 
     assert run(main) == (False, True)
+    assert not {Op.RELEASE, Op.CHANGE_TTL} & set(node.asked)
 
 
 REJECTED = (int(Status.UNAUTHENTICATED), False, "who is that")

@@ -203,6 +203,23 @@ def test_a_replaced_shard_is_left_and_a_stale_map_does_not_bring_it_back(network
     assert (len(old.sent(Op.ACQUIRE)), len(new.sent(Op.ACQUIRE))) == (1, 2)
 
 
+def test_a_minimum_hold_is_lost_once_its_shard_is_known_to_be_replaced(network):
+    """Even if this client cannot reach the new shard, which others can."""
+    first, _ = set_of(network, 2)
+    new = network._nodes["new:7401"] = Shard(1, "new:7401")
+    new.stop()
+
+    async def main():
+        async with AsyncClient(first.endpoint) as client:
+            locks = [await client.acquire(name_on(n), min_hold=600) for n in (0, 1)]
+            first.routes = [first.routes[0], ("new", 1, (new.endpoint,))]
+            await asyncio.sleep(2)
+            await client.shards()
+            return [lock.held for lock in locks]
+
+    assert run(main) == [True, False]
+
+
 def test_a_client_that_came_before_the_set_formed_learns_it(network):
     shards = set_of(network, 2)
     formed = shards[0].routes

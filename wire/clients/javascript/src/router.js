@@ -29,6 +29,7 @@ export class Shard {
       ...options,
       onEvent: (event) => this.holder.event(event),
       onChange: () => this.holder.keepAlive(),
+      onGone: () => this.holder.loseAll("its cluster was replaced"),
     });
     /** @type {Holder} */
     this.holder = new Holder(client, this.cluster);

@@ -208,13 +208,20 @@ export class Holder {
 
   keepAlive() {
     this.session?.keepAlive();
+    // A minimum hold sends nothing, but its holder must learn if the cluster is replaced.
+    if (this.leases.size > 0) this.cluster.connected();
   }
 
   /** End the session and lose the locks, without telling the cluster. @param {string} why */
   abandon(why) {
     this.#abandoned = true;
-    for (const lease of [...this.leases.values()]) lease.lose(why);
+    this.loseAll(why);
     this.session?.end(why, false);
+  }
+
+  /** @param {string} why */
+  loseAll(why) {
+    for (const lease of [...this.leases.values()]) lease.lose(why);
   }
 
   /** Cancel the acquires, release the locks and close the session. @param {number} timeout */

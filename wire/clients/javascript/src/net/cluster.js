@@ -68,6 +68,7 @@ export function sharedController() {
  * @property {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} dialer
  * @property {(event: import("../wire/frames.js").ServerEvent) => void} onEvent
  * @property {() => void} onChange the connection is a new one, or was lost
+ * @property {() => void} [onGone] no node of the cluster answers, and an endpoint leads to another
  * @property {boolean} [follows] whether to move to the leader
  */
 
@@ -76,7 +77,7 @@ export class Cluster {
   constructor(options) {
     const { routes, route, clock, random, name, accessKey } = options;
     const { endpoints } = routes;
-    const { dialer, onEvent, onChange, follows = true } = options;
+    const { dialer, onEvent, onChange, onGone = () => {}, follows = true } = options;
     if (endpoints.length === 0)
       throw new BadRequest("endpoints", "at least one host:port is required");
     endpoints.forEach(parseAddress);
@@ -91,6 +92,7 @@ export class Cluster {
     this.dialer = dialer;
     this.onEvent = onEvent;
     this.onChange = onChange;
+    this.onGone = onGone;
     this.closing = sharedController();
     this.credential = new Credential(accessKey, clock, this.closing.signal);
     /** Ends the wait for a new token when the connection is no longer the current one. */
@@ -228,8 +230,8 @@ export class Cluster {
     }
     if (connection.closed || signals.some((signal) => signal.aborted)) return none;
     const sent = this.clock.now();
-    const request = this.#request(connection, op, fields);
-    // A request ends by itself after ANSWER_MS, and when the client closes.
+    const request = this.#request(connection, op, fields, until);
+    // After ANSWER_MS a request watches `until` by itself. It also ends when the client closes.
     const left = until - sent > ANSWER_MS ? Number.POSITIVE_INFINITY : until - sent;
     const answer = await this.clock.within(request, left, ...signals);
     if (session && isUnattached(answer)) connection.attached.delete(session.id);
@@ -241,17 +243,21 @@ export class Cluster {
 
   /**
    * Send a request, and leave a node that knows no leader, or that does not answer, also if its
-   * caller was less patient.
+   * caller was less patient. A silent node may only be slow, so it is used again if it answers
+   * before any other does.
    *
-   * @param {Connection} connection @param {number} op @param {unknown[]} fields
+   * @param {Connection} connection @param {number} op @param {unknown[]} fields @param {number} until
    */
-  async #request(connection, op, fields) {
-    const sent = this.clock.now();
-    const answer = await connection.request(op, fields, ANSWER_MS);
+  async #request(connection, op, fields, until) {
+    let isLate = false;
+    const answer = await connection.request(op, fields, ANSWER_MS, () => {
+      isLate = true;
+      this.abandon(connection, "no response");
+      return this.clock.within(this.connected(), until - this.clock.now(), this.closing.signal);
+    });
     if (answer?.final) this.dials = 0;
-    const silent = !answer && this.clock.now() >= sent + ANSWER_MS;
-    if (silent || answer?.status === Status.NO_QUORUM)
-      this.abandon(connection, answer?.why ?? "no response");
+    if (answer?.status === Status.NO_QUORUM) this.abandon(connection, answer.why ?? "no response");
+    else if (answer && isLate && !this.current && !connection.closed) this.#use(connection);
     return answer;
   }
 
@@ -271,7 +277,7 @@ export class Cluster {
     const known = connection.attached.get(session.id);
     if (known) return known;
     const fields = [session.id, session.nonce];
-    const attach = this.#request(connection, Op.ATTACH, fields).then((answer) => {
+    const attach = this.#request(connection, Op.ATTACH, fields, Infinity).then((answer) => {
       if (answer?.status === Status.OK) connection.attached.set(session.id, answer);
       else connection.attached.delete(session.id);
       return answer;
@@ -295,8 +301,9 @@ export class Cluster {
     /** @type {Unauthenticated | undefined} */
     let rejection;
     let failed = 0;
+    let tried = 0;
     const { credential } = this;
-    while (!this.closed) {
+    while (!this.closed && !this.current) {
       if (credential.isStale && !(await credential.update())) {
         this.trouble = credential.trouble;
         await this.clock.sleep(this.pauses.next(), this.closing.signal);
@@ -313,7 +320,13 @@ export class Cluster {
       const addresses = [...new Set([...this.#reported, ...this.endpoints, ...route.addresses])];
       this.turn = (this.turn + 1) % addresses.length;
       const dialed = await this.#dial(addresses[this.turn]);
-      if (dialed instanceof Connection) return this.#use(dialed);
+      if (dialed instanceof Connection) {
+        if (this.current) dialed.close("the previous node has answered");
+        else this.#use(dialed);
+      }
+      if (dialed instanceof Connection || this.current) break;
+      // Every address is tried first, since one wrong endpoint does not mean that the cluster is gone.
+      if ((tried += 1) >= addresses.length && this.routes.leadsElsewhere) this.onGone();
       if (dialed === OTHER_SHARD) {
         // Most endpoints of a large set are those of other shards, so one pause serves a whole round.
         if (this.turn === 0) await this.clock.sleep(this.pauses.next(), this.closing.signal);
@@ -328,7 +341,7 @@ export class Cluster {
       }
       await this.clock.sleep(this.pauses.next(), this.closing.signal);
     }
-    return undefined;
+    return this.current;
   }
 
   /** @param {Unauthenticated} error */
@@ -396,6 +409,7 @@ export class Cluster {
         return OTHER_SHARD;
       }
       this.trouble = error.message;
+      this.routes.leadsElsewhere ||= connection.foreign && this.endpoints.includes(address);
       if (!(error instanceof Unauthenticated) || this.credential.rejected(accessKey))
         return undefined;
       const { trouble } = this.credential;
@@ -442,7 +456,8 @@ export class Cluster {
     if (this.current === connection) this.#leave();
     this.clock
       .sleep(ANSWER_MS, this.closing.signal)
-      .then(() => connection.close("switched to another node"));
+      .then(() => this.connecting)
+      .then(() => this.current === connection || connection.close("switched to another node"));
   }
 
   /**

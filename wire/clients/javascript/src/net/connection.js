@@ -100,10 +100,11 @@ export class Connection {
    * frame.
    *
    * @param {number} op @param {unknown[]} fields @param {number} ms
+   * @param {() => Promise<unknown>} [overdue] is called after `ms`, and the wait lasts until it resolves
    * @returns {Promise<Answer | undefined>} undefined: no answer came; the request may or may not have its effect
    * @throws {BadRequest} if a field is not what the protocol allows
    */
-  async request(op, fields, ms) {
+  async request(op, fields, ms, overdue = async () => {}) {
     const id = this.lastId + 1;
     const request = [op, id, ...fields];
     checkRequest(request);
@@ -113,7 +114,7 @@ export class Connection {
     const { promise: answered, resolve } = Promise.withResolvers();
     this.waiting.set(id, { op, resolve });
     if (this.outbox.push(request) === 1) setImmediate(() => this.#flush());
-    const cancel = afterReading(this.clock, ms, () => resolve(undefined));
+    const cancel = afterReading(this.clock, ms, () => overdue().then(() => resolve(undefined)));
     const answer = await answered;
     cancel();
     this.waiting.delete(id);

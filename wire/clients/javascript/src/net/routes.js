@@ -20,6 +20,8 @@ export class Routes {
   setId = "";
   /** By shard number. Empty before the first HELLO. @type {Route[]} */
   all = [];
+  /** An endpoint has led to another cluster or set, and no node of this one has answered since. */
+  leadsElsewhere = false;
   #turn = 0;
   #refetchAt = 0;
   #clock;
@@ -57,6 +59,7 @@ export class Routes {
       );
     }
     if (clusterId !== route.clusterId) return false;
+    this.leadsElsewhere = false;
     route.addresses = nodes.map(([, address]) => address);
     if (set) this.#learn(set);
     return true;
@@ -80,8 +83,12 @@ export class Routes {
     ];
     const { address, clusterId } = sources[this.#turn++ % sources.length];
     const connection = await dial(address, clusterId);
-    connection?.close("the map of shards was fetched");
-    if (connection?.set) this.#learn(connection.set);
+    if (!connection) return;
+    connection.close("the map of shards was fetched");
+    const setId = connection.set?.set_id;
+    // A node that has no set yet may be about to replace one of its shards.
+    if (this.setId && setId !== "") this.leadsElsewhere = setId !== this.setId;
+    if (connection.set) this.#learn(connection.set);
   }
 
   /** @param {import("../wire/frames.js").ShardMap} set */
