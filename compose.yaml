@@ -15,7 +15,6 @@
 name: raftlock
 
 x-cluster: &cluster
-  # The nodes form the cluster on their first start.
   RAFTLOCK_PEERS: 1=n1:7411,2=n2:7411,3=n3:7411
   # There is no authentication, so anyone who can reach a node has full control. That is acceptable only because the ports
   # are published on 127.0.0.1. Before you publish them elsewhere, set up TLS and an access file (docs/security.md).
@@ -33,10 +32,22 @@ x-node: &node
   stop_grace_period: 10s
 
 services:
-  n1:
+  # Lets empty nodes form a cluster, once for each container that `up` creates. A restart must not: the nodes may have
+  # lost their data while their locks are still held.
+  new-cluster:
     <<: *node
     # Only this service builds the image, because concurrent builds of one tag fail.
     build: .
+    restart: "no"
+    read_only: false
+    network_mode: none
+    healthcheck: {disable: true}
+    entrypoint: [sh, -c, "test -e /var/tmp/done || touch /var/tmp/done /var/lib/raftlock/new-cluster"]
+    volumes: ["data1:/var/lib/raftlock"]
+  n1:
+    <<: *node
+    depends_on:
+      new-cluster: {condition: service_completed_successfully}
     environment:
       <<: *cluster
       RAFTLOCK_NODE_ID: "1"

@@ -79,11 +79,12 @@ class Cluster:
         return ",".join(found)
 
     def start(self) -> None:
-        """Make everything. The nodes form the cluster by themselves."""
+        """Make everything, and let the nodes form the cluster."""
         self.engine.call("network", "create", self.network)
         for node_id in NODES:
             self.engine.call("volume", "create", self._volume(node_id))
             self._start_node(node_id)
+        self.engine.call("exec", self.container(NODES[0]), "touch", "/var/lib/raftlock/new-cluster")
 
     def _start_node(self, node_id: int) -> None:
         address = self._client_address(node_id)

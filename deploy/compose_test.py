@@ -72,6 +72,11 @@ class Project:
         for node_id in NODES:
             wait_for(lambda n=node_id: is_ready(self.url(n)), f"node {node_id} is ready")  # type: ignore[misc]
 
+    def has_logged(self, word: str) -> bool:
+        """Return whether a word is in node 1's log."""
+        done = self.call("logs", "n1")
+        return word in done.stdout + done.stderr
+
     def url(self, node_id: int) -> str:
         """Return where this machine reaches a node's HTTP."""
         return f"http://127.0.0.1:{self.http_ports[node_id - 1]}"
@@ -118,6 +123,14 @@ def run(project: Project) -> None:
     expect_keys(etcd[0], keys)
     expect(acquire(project.url(2), "compose:new") > max(tokens.values()), "a token did not grow")
     say(f"ok    {time.monotonic() - began:5.1f} s  down and up again: the volumes kept all")
+
+    began = time.monotonic()
+    for node_id in NODES:
+        project.call("exec", "-T", f"n{node_id}", "find", "/var/lib/raftlock", "-mindepth", "1", "-delete")  # fmt: skip
+    project.call("restart")
+    wait_for(lambda: project.has_logged("not_bootstrapped"), "the emptied nodes wait")
+    expect(not any(is_ready(project.url(n)) for n in NODES), "a restart formed a new cluster")
+    say(f"ok    {time.monotonic() - began:5.1f} s  restart with emptied volumes: no new cluster")
 
 
 def compose_command(engine: Engine, folder: Path) -> list[str] | None:

@@ -11,8 +11,8 @@ KEY_HINT = (
     "check --access-key-file or RAFTLOCK_ACCESS_KEY, and that every node has the same access file"
 )
 BOOTSTRAP_HINT = (
-    "a node with `peers` logs what it waits for; otherwise form a cluster with `raftlock bootstrap`, "
-    "or join an existing one with `raftlock members add`"
+    "a node with `peers` logs what it waits for; form a cluster with `raftlock bootstrap` if it is new, "
+    "use `raftlock recover` if it has lost its data, or join an existing one with `raftlock members add`"
 )
 MAJORITY_HINT = "check --endpoints, and run `raftlock status` to see whether a majority of the nodes is up and healthy"
 UNREACHED_HINT = (

@@ -118,12 +118,15 @@ class DataDir:
         self.first_version = recovered.first_version
         self.pledge = "" if self.cluster_id else store.pledge()
         """The first cluster that this empty node agreed to form, or heard of. It helps to form no other."""
+        if self.cluster_id or self.pledge:
+            store.remove_new_cluster_file()
 
     def set_pledge(self, cluster_id: str) -> None:
         """Make a pledge durable, unless there is one already."""
         if not self.pledge:
             self.store.set_pledge(cluster_id)
             self.pledge = cluster_id
+            self.store.remove_new_cluster_file()
 
     def set_cluster(self, message: BootstrapSet) -> None:
         """Make the first membership durable. The caller has checked that it lists this node."""
@@ -135,6 +138,7 @@ class DataDir:
             audit_full=message.audit_full,
             first_version=message.first_version,
         )
+        self.store.remove_new_cluster_file()
         self.cluster_id = message.cluster_id
         self.first_membership = first
         self.logged_renewal_ttl_ms = message.logged_renewal_ttl_ms

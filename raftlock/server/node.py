@@ -149,9 +149,7 @@ class Node:
             if ports := open_ports(self._config):
                 logs.event(log, "insecure", level=logging.WARNING, ports=",".join(ports))
             if self._store.cluster_id is None:
-                logs.event(log, "waiting", why="no_cluster", incarnation=self._store.incarnation)
-                if self._config.peers:
-                    self._self_bootstrap.start()
+                self._self_bootstrap.start()
             elif self._replica is None:
                 # The peer port is already open, so a bootstrap may have started the replica by now.
                 self.start_replica()

@@ -21,6 +21,8 @@ IDENTITY = "identity"
 VOTES = ("vote-a", "vote-b")
 HALTED = "halted"
 PLEDGE = "pledge"
+NEW_CLUSTER = "new-cluster"
+"""An operator's permission to form one cluster. Only its presence counts."""
 _IDENTITY_MAGIC = b"RLIDENT1"
 _VOTE = struct.Struct(">8sQQQ")
 _VOTE_MAGIC = b"RLVOTE01"

@@ -22,6 +22,7 @@ from raftlock.storage.errors import (
 )
 from raftlock.storage.metadata import (
     IDENTITY,
+    NEW_CLUSTER,
     VOTES,
     Identity,
     LogMark,
@@ -114,7 +115,7 @@ class Store:
             return True
         # An interrupted format leaves at most these. Anything else, even a log or a snapshot, must
         # not be erased.
-        foreign = [name for name in names if name not in (*VOTES, IDENTITY + ".tmp")]
+        foreign = [name for name in names if name not in (*VOTES, IDENTITY + ".tmp", NEW_CLUSTER)]
         if foreign:
             raise NotOurs(
                 f"the data directory contains {foreign[0]} but no {IDENTITY} file, so it is not a raftlock data directory"
@@ -278,6 +279,18 @@ class Store:
         """Record the only cluster that this empty node may help to form."""
         with disk_errors("writing the pledge file"):
             write_pledge(self._disk, cluster_id)
+
+    def has_new_cluster_file(self) -> bool:
+        """Return whether an operator has allowed this node to form a cluster."""
+        with disk_errors("listing the data directory"):
+            return NEW_CLUSTER in self._disk.list()
+
+    def remove_new_cluster_file(self) -> None:
+        """Use up that permission, if it is there."""
+        if self.has_new_cluster_file():
+            with disk_errors(f"removing the {NEW_CLUSTER} file"):
+                self._disk.unlink(NEW_CLUSTER)
+                self._disk.fsync_dir()
 
     # The log
 

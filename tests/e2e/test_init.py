@@ -136,3 +136,31 @@ def test_a_set_forms_grants_locks_on_both_shards_and_takes_a_new_node(tmp_path):
 
         assert [client.get(names[shard]).token for shard in (0, 1)] == tokens
         assert [process.poll() for process in processes] == [None] * 5
+
+
+def test_a_set_that_lost_every_disk_does_not_form_again(tmp_path):
+    port, out = adjacent_free_ports(22), tmp_path / "out"
+    raftlock("init", "--nodes", f"127.0.0.1:{port}", "--shards", 2, "--out", out)
+    folders = sorted(out.glob("shard*"))
+
+    @contextlib.contextmanager
+    def running():
+        processes = [serve(folder, tmp_path) for folder in folders]
+        try:
+            yield
+        finally:
+            for process in processes:
+                process.kill()
+                process.wait()
+
+    with running():
+        raftlock("acquire", "job", "--ttl", "10m", env=sourced(out / "admin" / "env.sh"))
+    logs = [tmp_path / f"{folder.name}.log" for folder in folders]
+    for folder, log in zip(folders, logs, strict=True):
+        shutil.rmtree(folder / "data")
+        log.unlink()
+    with running():
+        until = time.monotonic() + 60
+        while not all("not_bootstrapped" in log.read_text() for log in logs):
+            assert time.monotonic() < until
+            time.sleep(0.1)

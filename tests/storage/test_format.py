@@ -81,6 +81,7 @@ def test_the_file_names_are_those_of_the_code() -> None:
         *metadata.VOTES,
         metadata.HALTED,
         metadata.HALTED + ".tmp",
+        metadata.NEW_CLUSTER,
         metadata.PLEDGE,
         metadata.PLEDGE + ".tmp",
         *(f"{name}.tmp" for name in metadata.VOTES),

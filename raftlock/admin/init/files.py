@@ -36,8 +36,10 @@ def replace_files(folder: Path, files: Files) -> None:
     written: dict[Path, Path] = {}
     try:
         for name, data in files.items():
-            descriptor, temporary = tempfile.mkstemp(dir=folder, prefix=f".{name}.")
-            written[Path(temporary)] = target = folder / name
+            target = folder / name
+            target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            descriptor, temporary = tempfile.mkstemp(dir=folder, prefix=f".{target.name}.")
+            written[Path(temporary)] = target
             with os.fdopen(descriptor, "wb") as file:
                 file.write(data)
                 file.flush()

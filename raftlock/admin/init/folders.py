@@ -56,6 +56,9 @@ class Folders:
         }
         folders = cls(out, plan, admin)
         nodes = {plan.folder_of(node): folders._node_files(node) for node in plan.nodes}
+        if plan.has_data_in_folders:
+            for node, path in plan.new_cluster_files().items():
+                nodes[plan.folder_of(node)][path] = b""
         admin = {**admin, **folders._client_pair(ADMIN), **folders._plan_files()}
         create_folders(out, {**nodes, ADMIN: admin})
         return folders

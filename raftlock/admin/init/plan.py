@@ -3,10 +3,12 @@
 import re
 from collections.abc import Iterable
 from itertools import combinations
+from pathlib import PurePath
 
 from msgspec import Struct
 
 from raftlock.server.config.addresses import PORT_MAX
+from raftlock.storage.metadata import NEW_CLUSTER
 from raftlock.transport.hosts import canonical, ip_of, is_host, is_loopback, is_wildcard
 from raftlock_wire.limits import MEMBERS_MAX, NODE_ID_MAX, SHARDS_MAX
 
@@ -89,6 +91,18 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
         if self.is_sharded and self.data_dir != DATA_DIR:
             return f"{self.data_dir.rstrip('/')}/shard{node.shard}"
         return self.data_dir
+
+    @property
+    def has_data_in_folders(self) -> bool:
+        """Return whether each node's data directory is inside its folder."""
+        return (
+            not self.data_dir.startswith(("/", "~")) and ".." not in PurePath(self.data_dir).parts
+        )
+
+    def new_cluster_files(self) -> dict[Node, str]:
+        """Return the first node of each shard, and the path at which it needs the file that forms the shard."""
+        firsts = (self.nodes_of(shard)[0] for shard in range(self.shards))
+        return {node: str(PurePath(self.data_dir_of(node), NEW_CLUSTER)) for node in firsts}
 
     def check(self) -> None:
         """Raise ValueError unless these nodes can run together."""

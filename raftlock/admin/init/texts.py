@@ -35,7 +35,7 @@ client_address = "{client}"
 peer_address = "{peer}"
 http_address = "{http}"
 {listen}
-# Empty nodes form the cluster once all of these are up.
+# These nodes form the cluster if all are empty, and one has the file new-cluster in its data directory.
 peers = """
 {peers}"""
 {_shard_settings(plan, node) if plan.is_sharded else ""}

@@ -1,1 +1,1 @@
-"""How nodes with the same `peers` form a cluster by themselves."""
+"""How nodes with the same `peers` form a cluster, once one of them has a `new-cluster` file."""

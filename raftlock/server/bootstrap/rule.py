@@ -1,8 +1,9 @@
 """Decides what an empty node does with the answers of the nodes in its `peers` (decision 22).
 
 An empty disk looks the same whether it is new or replaces a lost one, and a silent node may hold a cluster. So forming
-one takes every listed node, not a majority. Each first pledges itself on disk to the one cluster ID that their
-incarnations give. Only then does the node with the lowest ID create the cluster, and the others join when it connects.
+one takes an operator's `new-cluster` file, and every listed node. Each first pledges itself on disk to the one cluster
+ID that their incarnations give. Only then does the node with the lowest ID create the cluster, and the others join when
+it connects.
 """
 
 from collections.abc import Iterable, Mapping
@@ -58,8 +59,26 @@ def shared_client_address(identities: Iterable[BootstrapTell]) -> str:
 OWN_CLIENT_ADDRESS = "give each its own client_address (use listen_host to choose where it listens)"
 
 
+IF_DATA_IS_LOST = (
+    "If a cluster here has lost its data, its locks may still be in use: stop the nodes and run "
+    "`raftlock recover` on a backup or a surviving data directory. With neither, stop all its clients "
+    "or wait for the longest TTL before you bootstrap"
+)
+WITHOUT_PEERS = Wait(
+    "no_cluster",
+    "this node's data directory is empty",
+    "to join a cluster, run `raftlock members add`. For a new one, run `raftlock bootstrap`. "
+    + IF_DATA_IS_LOST,
+)
+
+
 def decide(
-    node_id: int, peers: Mapping[int, str], pledge: str, answers: Mapping[int, Report | str]
+    node_id: int,
+    peers: Mapping[int, str],
+    pledge: str,
+    answers: Mapping[int, Report | str],
+    *,
+    has_new_cluster_file: bool,
 ) -> Wait | Pledge | BootstrapSet:
     """Return an empty node's next step. `answers` has each listed node's report, or why there is none."""
     if node_id not in peers:
@@ -88,14 +107,22 @@ def decide(
     empty = {i: report.empty for i, report in reports.items() if report.empty is not None}
     # This node's own answer may be older than its pledge.
     pledges = {i: told.pledge for i, told in empty.items()} | {node_id: pledge}
+    command = f"`raftlock bootstrap --nodes {format_nodes(peers)}`"
     for i, other in pledges.items():
         if other not in ("", cluster_id):
             return Wait(
                 "earlier_cluster",
                 f"node {i} knows of cluster {other}, which may still be running or have lock holders",
-                "if that cluster is running, use `raftlock members add`. If all its data is lost, wait "
-                f"for the longest TTL in use and run `raftlock bootstrap --nodes {format_nodes(peers)}`",
+                f"if that cluster is running, use `raftlock members add`. {IF_DATA_IS_LOST} with {command}",
             )
+    # A pledge names these very disks, so it passes the file's permission on to them, and to no later ones.
+    if not has_new_cluster_file and not any(pledges.values()):
+        return Wait(
+            "not_bootstrapped",
+            "all nodes are empty: either they are new, or they have lost their data",
+            f"for a new cluster, run {command}, or create the file `new-cluster` in one node's "
+            f"data directory. {IF_DATA_IS_LOST}",
+        )
     if not pledge:
         return Pledge(cluster_id)
     if late := [i for i, other in pledges.items() if not other]:

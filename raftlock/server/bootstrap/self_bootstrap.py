@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from raftlock.replica.handshake import BootstrapSet, BootstrapTell, PledgeAsk, PledgeTell
-from raftlock.server.bootstrap.rule import Pledge, Report, Wait, decide
+from raftlock.server.bootstrap.rule import WITHOUT_PEERS, Pledge, Report, Wait, decide
 from raftlock.server.bootstrap.wait_log import WaitLog
 from raftlock.server.data_dir import DataDir
 from raftlock.server.net.asking import NoAnswer, conversation
@@ -47,8 +47,13 @@ class SelfBootstrap:
         self._waits = WaitLog()
 
     def start(self) -> None:
-        """Begin polling."""
-        self._task = asyncio.create_task(self._run())
+        """Say that the node has no cluster, and poll its `peers` if it has any."""
+        incarnation = self._store.incarnation
+        if self._node.config.peers:
+            logs.event(log, "waiting", why=WITHOUT_PEERS.why, incarnation=incarnation)
+            self._task = asyncio.create_task(self._run())
+        else:
+            logs.event(log, "waiting", **WITHOUT_PEERS._asdict(), incarnation=incarnation)
 
     def stop(self) -> None:
         """Stop polling."""
@@ -82,7 +87,13 @@ class SelfBootstrap:
         store = self._store
         if store.cluster_id is not None:
             return
-        step = decide(store.node_id, self._node.config.peer_list, store.pledge, answers)
+        step = decide(
+            store.node_id,
+            self._node.config.peer_list,
+            store.pledge,
+            answers,
+            has_new_cluster_file=store.store.has_new_cluster_file(),
+        )
         if isinstance(step, Pledge):
             store.set_pledge(step.cluster_id)
         elif isinstance(step, Wait):

@@ -165,8 +165,8 @@ SETTINGS = (
         kind=str,
         default="",
         doc="The ID and peer address of every node, as 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT. Empty "
-        "nodes with the same list form a cluster once all of them are up. It does not change the "
-        "members of an existing cluster.",
+        "nodes with the same list form a cluster if one has the file new-cluster in its data "
+        "directory. It never changes a cluster's members.",
     ),
     Setting(
         name="shard",

@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import shutil
 import ssl
 import subprocess
 
@@ -110,6 +111,22 @@ def test_secrets_are_private_and_only_the_administrator_has_its_own(out):
     assert {folder.stat().st_mode & 0o777 for folder in out.iterdir()} == {0o700}
     assert access.owner_of(digest_of(key)) == "admin"
     assert [(rule.who, rule.may) for rule in access.rules] == [({"admin"}, set(MAY))]
+
+
+def test_only_the_first_node_of_a_new_cluster_gets_the_new_cluster_file(out):
+    assert [name for name in contents(out) if "new-cluster" in name] == ["node1/data/new-cluster"]
+
+    shutil.rmtree(out / "node1")
+    assert init(out, "--add", "1=a.test").exit_code == init(out, "--renew").exit_code == 0
+    assert not list(out.rglob("new-cluster"))
+
+
+@pytest.mark.parametrize("data_dir", ["/var/lib/raftlock", "~/locks", "../data"])
+def test_a_new_cluster_file_outside_the_folder_is_left_to_the_operator(tmp_path, data_dir):
+    result = init(tmp_path / "out", "--nodes", "a,b", "--shards", "2", "--data-dir", data_dir)
+
+    assert f"{data_dir}/shard1/new-cluster  on a" in result.output
+    assert not list(tmp_path.rglob("new-cluster"))
 
 
 def test_a_client_certificate_cannot_act_as_a_member(out):

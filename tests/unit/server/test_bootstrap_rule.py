@@ -24,6 +24,7 @@ class Node:
     cluster: BootstrapSet | None = None
     answers: dict = field(default_factory=dict)
     version: int = 3
+    has_file: bool = True
 
     def report(self):
         cluster_id = self.cluster.cluster_id if self.cluster else ""
@@ -35,10 +36,12 @@ class Node:
 
     def step(self):
         answers = {i: self.answers.get(i, "down") for i in self.peers}
-        step = decide(self.node_id, self.peers, self.pledge, answers)
+        step = decide(
+            self.node_id, self.peers, self.pledge, answers, has_new_cluster_file=self.has_file
+        )
         if isinstance(step, Pledge):
             assert not self.pledge
-            self.pledge = step.cluster_id
+            self.pledge, self.has_file = step.cluster_id, False
         elif isinstance(step, BootstrapSet):
             self.cluster = step
         return step
@@ -63,7 +66,7 @@ def settle(nodes):
     return steps
 
 
-def scramble(nodes, rng, *, may_lose=()):
+def scramble(nodes, rng, *, may_lose=(), new_disks_have_file=True):
     """Run a random schedule, and return the IDs of all clusters that were created."""
     created = set()
     for _ in range(rng.randrange(400)):
@@ -79,13 +82,13 @@ def scramble(nodes, rng, *, may_lose=()):
         elif action < 0.98:
             node.answers = {}
         elif node.node_id in may_lose:
-            nodes[node.node_id] = Node(node.node_id)
+            nodes[node.node_id] = Node(node.node_id, has_file=new_disks_have_file)
     return created
 
 
 def test_any_schedule_with_crashes_ends_in_one_cluster_of_all():
     for seed in range(200):
-        nodes = {i: Node(i) for i in PEERS}
+        nodes = {i: Node(i, has_file=i == 1 + seed % 3) for i in PEERS}
         scramble(nodes, random.Random(seed))
 
         assert settle(nodes) == {}, seed
@@ -102,6 +105,27 @@ def test_no_second_cluster_forms_while_one_disk_survives(survivor):
         counts.add(len(created | {n.cluster.cluster_id for n in nodes.values() if n.cluster}))
 
     assert counts == {0, 1}
+
+
+def test_one_file_forms_at_most_one_cluster_whichever_disks_are_lost():
+    counts = set()
+    for seed in range(500):
+        nodes = {i: Node(i, has_file=i == 1 + seed % 3) for i in PEERS}
+        created = scramble(nodes, random.Random(seed), may_lose=PEERS, new_disks_have_file=False)
+        settle(nodes)
+        counts.add(len(created | {n.cluster.cluster_id for n in nodes.values() if n.cluster}))
+
+    assert counts == {0, 1}
+
+
+def test_empty_nodes_without_the_file_name_both_bootstrap_and_recover():
+    nodes = {i: Node(i, has_file=False) for i in PEERS}
+    (wait,) = set(settle(nodes).values())
+
+    assert wait.why == "not_bootstrapped"
+    assert "`raftlock bootstrap --nodes 1=a:1,2=b:1,3=c:1`" in wait.remedy
+    assert "`raftlock recover`" in wait.remedy
+    assert not any(node.pledge for node in nodes.values())
 
 
 def test_disks_that_are_lost_one_after_another_form_no_cluster():

@@ -89,7 +89,8 @@ def init(
 ) -> None:
     """Write the certificates and configuration of a secure cluster.
 
-    Each node gets a folder to copy to its machine. Once all nodes are started, they form the cluster. The folder
+    Each node gets a folder to copy to its machine. Once all nodes are started, they form the cluster: the first
+    node's data directory has a `new-cluster` file, which that uses up. The folder
     `admin` has the administrator's API key and the keys of the CAs: keep it private, and off the nodes. Existing
     folders are never overwritten.
 
@@ -211,7 +212,7 @@ Wrote:
 
 Next, copy each node's folder to its machine and start the node there:
   raftlock server --config {names[0]}/raftlock.toml
-When all are up, they form the {"set" if is_sharded else "cluster"}. Then, here:
+{_forming(folders.plan)}. Then, here:
   . {_path(out / "admin" / "env.sh")}
   raftlock status"""
     if is_sharded and len({node.host for node in folders.plan.nodes}) < len(names):
@@ -220,6 +221,17 @@ When all are up, they form the {"set" if is_sharded else "cluster"}. Then, here:
             "each size their lock table as if they were alone."
         )
     return [*names, "admin"], text
+
+
+def _forming(plan: Plan) -> str:
+    """Return what makes the started nodes a cluster."""
+    text = f"When all are up, they form the {'set' if plan.is_sharded else 'cluster'}"
+    if plan.has_data_in_folders:
+        return text
+    steps = "".join(
+        f"  {printable(path)}  on {node.host}\n" for node, path in plan.new_cluster_files().items()
+    )
+    return f"Once only, allow a new cluster by creating an empty file:\n{steps}{text}"
 
 
 def _add(folders: Folders, entries: str, shard: int | None) -> tuple[list[str], str]:

@@ -31,9 +31,9 @@ from raftlock_wire.limits import AUDIT_FULL_CHOICES
 def server(config_file: Path | None, **flags: Any) -> None:
     """Run one node, until SIGTERM or Ctrl-C.
 
-    Nodes with empty data directories and the same --peers form a cluster once all of them are up. Otherwise an empty
-    node waits for `raftlock bootstrap` or `raftlock members add`. Every option can also be set in the --config file or in a RAFTLOCK_ environment variable; `raftlock
-    config example` lists their names.
+    An empty node waits for `raftlock bootstrap` or `raftlock members add`, unless one of its --peers has the file
+    `new-cluster` in its data directory. Every option can also be set in the --config file or in a RAFTLOCK_ environment
+    variable; `raftlock config example` lists their names.
 
     To listen on anything but loopback, a node needs authentication: TLS between members, and API keys or client
     certificates for clients. --insecure waives this; use it only if you trust every host on the network.
@@ -197,7 +197,7 @@ def bootstrap(
 
     Start each node with `raftlock server`, then run this once, from any host that can reach their peer ports. If it
     fails part-way, repeat it with the same nodes. To add a node to an existing cluster, use `raftlock members add`.
-    Nodes with the `peers` setting do not need this command.
+    If a cluster has lost its data, use `raftlock recover`: a new one would grant locks that are still held.
 
     \b
     Example:

@@ -58,7 +58,7 @@ class NodeHandlers:
         if replica is None:
             raise Problem(
                 "unavailable",
-                "this node has no cluster yet: it waits for its `peers`, `raftlock bootstrap` or `raftlock members add`",
+                "this node has no cluster yet: its log says what it waits for",
             )
         if self._node.draining:
             raise Problem("unavailable", "this node is being stopped")
