@@ -146,7 +146,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The etcd key space is at {{ $value | humanizePercentage }} of its quota."
-          description: "At the quota, writes that add data are refused, and so are new etcd locks. Delete keys with etcdctl del."
+          description: "From the quota on, the principals that store most can add no data and take no etcd locks. Delete keys with etcdctl del, or raise the setting key_space_size_max."
       - alert: RaftlockKeyLeasesNearlyFull
         expr: max by (shard) (raftlock_key_leases{job="raftlock"} / raftlock_key_leases_max{job="raftlock"}) > 0.8
         for: 5m

@@ -128,7 +128,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
         "etcd clients",
         (
             Panel("Keys and leases", "short", "", ((total("raftlock_keys"), "keys"), (total("raftlock_key_leases"), "leases"))),
-            Panel("Key space size", "bytes", "At the quota, writes that add data are refused.", ((f"max({now('raftlock_key_space_size_bytes')})", "size"), (f"max({now('raftlock_key_space_size_max_bytes')})", "quota"))),
+            Panel("Key space size", "bytes", "From the quota on, the principals that store most can add no data.", ((f"max({now('raftlock_key_space_size_bytes')})", "size"), (f"max({now('raftlock_key_space_size_max_bytes')})", "quota"))),
             Panel("Key requests", "ops", "What the gateways ask of the cluster, by status.", ((rate("raftlock_operations_total", "operation, status", labels=f'operation=~"{KEY_OPERATIONS}"'), "{{operation}} {{status}}"),)),
             Panel("Watches of keys", "short", "Each queued etcd lock has one.", ((now("raftlock_key_watches"), "{{instance}}"),)),
             Panel("Key changes sent and watches ended", "ops", "", (

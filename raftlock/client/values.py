@@ -285,6 +285,10 @@ class NodeStatus:
     """The lock table's size in bytes."""
     table_size_max: int = 0
     """The size at which new sessions and acquires are refused, or 0 for no limit."""
+    key_space_size: int = 0
+    """The size of etcd's keys and values in bytes."""
+    key_space_size_max: int = 0
+    """The size from which the principals that have most of them can add no more."""
     voters: int = 0
     """The number of voting members."""
     voters_up: int = 0

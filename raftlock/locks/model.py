@@ -159,6 +159,10 @@ class Settings(NamedTuple):
     """An operator's limit on the table's size in bytes. 0: `table_size_max_auto` applies."""
     table_size_max_auto: int = 0
     """The limit that a leader derived from the smallest member's memory. 0: none has yet."""
+    key_space_size_max: int = 0
+    """0: the default."""
+    key_value_size_max: int = 0
+    """0: the default."""
 
     @property
     def size_limit(self) -> int:
@@ -166,9 +170,19 @@ class Settings(NamedTuple):
         return self.table_size_max or self.table_size_max_auto
 
     @property
+    def key_space_limit(self) -> int:
+        """Return the bytes of the key space that one principal may have if it is alone."""
+        return self.key_space_size_max or limits.KEY_SPACE_SIZE_DEFAULT
+
+    @property
+    def key_value_limit(self) -> int:
+        """Return the size of the largest value that may be written."""
+        return self.key_value_size_max or limits.KEY_VALUE_SIZE_DEFAULT
+
+    @property
     def by_name(self) -> dict[str, int | str]:
         """Return the settings by name. Newer ones are left out until set, for older builds' sake."""
         return {k: v for k, v in self._asdict().items() if v or k not in _ADDED_LATER}
 
 
-_ADDED_LATER = frozenset({"audit_full", "table_size_max", "table_size_max_auto"})
+_ADDED_LATER = frozenset(Settings._fields[Settings._fields.index("audit_full") :])

@@ -32,6 +32,8 @@ SHORT_WAITS_SINCE = 11
 """A waiter that was queued a moment ago gets a grant instead of an offer."""
 BOTH_FORCINGS_SINCE = 11
 """A forcing that ends a grant is remembered beside the one that blocked its renewals."""
+KEY_SHARES_SINCE = 11
+"""Keys and leases count towards their principal's share, and the key space's sizes are settings."""
 
 
 class UnknownCommand(Exception):

@@ -70,6 +70,7 @@ class ReplicaStatus:
             "rolled_back": ",".join(map(str, sorted(raft.rolled_back))),
             "reload_failed": ",".join(self.reload_failed),
             "key_space_size": table.keys.size,
+            "key_space_size_max": table.settings.key_space_limit,
             "key_revision": table.keys.revision if table.keys.revision > 1 else 0,
             "audit_first_index": oldest.entry_index if oldest else 0,
             "audit_first_us": oldest.wall_us if oldest else 0,

@@ -195,7 +195,7 @@ def _keys(found: Found, replica: Replica) -> None:
     space = replica.table.keys
     found["raftlock_keys"] = {_ONE: len(space.by_key)}
     found["raftlock_key_space_size_bytes"] = {_ONE: space.size}
-    found["raftlock_key_space_size_max_bytes"] = {_ONE: limits.KEY_SPACE_SIZE_MAX}
+    found["raftlock_key_space_size_max_bytes"] = {_ONE: replica.table.settings.key_space_limit}
     found["raftlock_key_leases"] = {_ONE: len(space.lease_tokens)}
     found["raftlock_key_leases_max"] = {_ONE: limits.KEY_LEASES_MAX}
     found["raftlock_key_watches"] = {_ONE: replica.key_watches.count}

@@ -33,7 +33,8 @@ def bounded_log(seed, length):
         patch.multiple(
             limits,
             KEY_WORK_MAX=(12, 30, 20_000)[seed % 3],
-            KEY_SPACE_SIZE_MAX=rng.choice((2_500, 1 << 20)),
+            KEY_SPACE_SIZE_DEFAULT=rng.choice((2_500, 1 << 20)),
+            KEYS_MAX=(3, 1_000)[seed % 4 > 0],
             KEY_LEASES_MAX=rng.choice((3, 1_000)),
             KEYS_PER_LEASE_MAX=rng.choice((1, 2, 1_000)),
             KEY_EVENTS_SIZE_MAX=rng.choice((600, 4_000, 1 << 20)),
@@ -114,7 +115,10 @@ def test_the_key_logs_reach_every_outcome():
     def of(op):
         return {found for code, found in outcomes if code == op}
 
-    assert of(Op.WRITE_KEYS) == {"OK", "queue", "restore", *Problem} - {Problem.LEASE_EXISTS}
+    assert of(Op.WRITE_KEYS) == {"OK", "queue", "restore", *Problem} - {
+        Problem.LEASE_EXISTS,
+        Problem.VALUE_TOO_LARGE,
+    }
     assert of(Op.GRANT_LEASE) == {"OK", "queue", "restore", Problem.LEASE_EXISTS, Problem.NO_SPACE}
     assert of(Op.REVOKE_LEASE) >= {"OK", Problem.LEASE_NOT_FOUND, Problem.FOREIGN_LEASE}
     assert of(Op.COMPACT_KEYS) == {"OK", Problem.COMPACTED, Problem.FUTURE_REVISION}

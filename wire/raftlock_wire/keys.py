@@ -197,7 +197,9 @@ class Problem(StrEnum):
     FOREIGN_LEASE = auto()
     """The lease is another principal's (R8)."""
     NO_SPACE = auto()
-    """A quota of the key space is reached, or the table is full."""
+    """The principal's share of the key space is used up, or the table is full."""
+    VALUE_TOO_LARGE = auto()
+    """It exceeds the setting `key_value_size_max`."""
     TOO_MUCH_WORK = auto()
     """It would examine, change or return more than `KEY_WORK_MAX` allows."""
 

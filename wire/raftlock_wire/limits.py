@@ -231,7 +231,9 @@ WATCH_CUT_OFF_MS = 3_000
 
 # The key space for etcd's clients. Logs are decoded against the limits on a request.
 KEY_SIZE_MAX = 1_024
-KEY_VALUE_SIZE_MAX = 256 << 10
+KEY_VALUE_SIZE_MAX = FRAME_SIZE_MAX - (8 << 10)
+"""The highest `key_value_size_max`. A frame must also hold the key and a few compares."""
+KEY_VALUE_SIZE_DEFAULT = 256 << 10
 KEY_TXN_DEPTH_MAX = 8
 KEY_WORK_MAX = 20_000
 """The work of one request: one unit for each key that it examines, `KEY_CHANGE_WORK` for each that it
@@ -239,8 +241,11 @@ changes, and one for every `KEY_BYTES_PER_WORK` that it returns. Once the reques
 reads of a turn, have done this much, further ones get OVERLOADED."""
 KEY_CHANGE_WORK = 2
 KEY_BYTES_PER_WORK = 200
-KEY_SPACE_SIZE_MAX = 64 << 20
-"""All keys and values, with a fixed overhead for each."""
+KEY_SPACE_SIZE_MAX = 512 << 20
+"""The highest `key_space_size_max`, which counts keys and values with a fixed overhead for each."""
+KEY_SPACE_SIZE_DEFAULT = 64 << 20
+KEYS_MAX = 200_000
+"""However large the key space may be: a snapshot lists its keys in one step."""
 KEY_LEASES_MAX = 200_000
 KEYS_PER_LEASE_MAX = 5_000
 """They are deleted in one step when the lease ends."""

@@ -13,7 +13,7 @@ from raftlock_wire import limits
 from raftlock_wire.keys import Key, Value
 
 MAGIC = b"raftlock backup\n"
-SIZE_MAX = 2 * limits.KEY_SPACE_SIZE_MAX
+SIZE_MAX = 2 * limits.KEY_SPACE_SIZE_MAX + (1 << 20)
 """No file is read beyond this. A key takes fewer bytes here than it counts in the key space."""
 
 _HEAD = struct.Struct(f">{len(MAGIC)}sIQ")

@@ -24,6 +24,8 @@ AUTO = "auto"
 
 CHANGEABLE: Mapping[str, range | tuple[str, ...]] = {
     "audit_full": limits.AUDIT_FULL_CHOICES,
+    "key_space_size_max": range(limits.TABLE_SIZE_MIN, limits.KEY_SPACE_SIZE_MAX + 1),
+    "key_value_size_max": range(limits.KEY_SIZE_MAX, limits.KEY_VALUE_SIZE_MAX + 1),
     "sessions_max": range(1, limits.SESSIONS_MAX + 1),
     "slots_max": range(1, limits.SLOTS_MAX + 1),
     "table_size_max": range(limits.TABLE_SIZE_MIN, limits.NUMBER_MAX + 1),

@@ -12,6 +12,7 @@ from raftlock.locks.keys.space import KeySpace
 from raftlock.locks.keys.transaction import Refusal, Transaction, own_lease
 from raftlock.locks.model import KeyLease
 from raftlock.locks.state import State
+from raftlock.locks.versions import KEY_SHARES_SINCE
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, Overloaded
 from raftlock_wire.effects import Effect
@@ -24,11 +25,14 @@ def write_keys(state: State, request: WriteKeys, context: Context) -> Answer:
     """Carry out a put, a delete or a transaction, entirely or not at all."""
     if refusal := _not_now(state, request, context.applied):
         return refusal
-    space, size_before = state.keys, state.keys.size
+    space, size_before, count_before = state.keys, state.keys.size, len(state.keys.by_key)
     transaction = Transaction(state, context.principal)
+    writer, size_limit = transaction.writer, state.settings.key_space_limit
     try:
         result = transaction.run(request.operation)
-        if space.size > size_before and (space.size > limits.KEY_SPACE_SIZE_MAX or state.is_full):
+        if space.size > size_before and (space.sizes.room(writer, size_limit) < 0 or state.is_full):
+            raise Refusal(Problem.NO_SPACE)
+        if len(space.by_key) > count_before and space.key_counts.room(writer, limits.KEYS_MAX) < 0:
             raise Refusal(Problem.NO_SPACE)
     except Refusal as refused:
         transaction.undo()
@@ -80,7 +84,10 @@ def grant_lease(state: State, request: GrantLease, context: Context) -> Answer:
     tokens = state.keys.lease_tokens
     if request.lease in tokens:
         return KeysRefused(id=request.id, problem=Problem.LEASE_EXISTS)
-    if len(tokens) >= limits.KEY_LEASES_MAX or state.is_full:
+    room = limits.KEY_LEASES_MAX - len(tokens)
+    if state.version >= KEY_SHARES_SINCE:
+        room = state.keys.lease_counts.room(context.principal, limits.KEY_LEASES_MAX)
+    if room < 1 or state.is_full:
         return KeysRefused(id=request.id, problem=Problem.NO_SPACE)
     state.token += 1
     while not request.lease and state.token in tokens:
@@ -107,6 +114,7 @@ def grant_lease(state: State, request: GrantLease, context: Context) -> Answer:
         lease=request.lease or state.token,
     )
     tokens[lease.lease] = lease.token
+    state.keys.lease_counts.add(lease.principal, 1)
     state.grants.add(lease)
     context.applied.new_grants.append(lease)
     return LeaseGranted(id=request.id, revision=state.keys.revision, lease=lease.lease)
@@ -133,6 +141,7 @@ def end_lease(state: State, lease: KeyLease, applied: Applied) -> None:
     applied.key_work += limits.KEY_CHANGE_WORK * len(transaction.events)
     _commit(state, transaction, size_before, applied)
     del state.keys.lease_tokens[lease.lease]
+    state.keys.lease_counts.add(lease.principal, -1)
     state.grants.remove(lease)
     applied.ended.append(lease.token)
 
@@ -145,5 +154,5 @@ def keep_unleased(state: State, old: KeySpace) -> None:
     state.keys = KeySpace(revision=state.token, floor=state.token)
     for kv in old.by_key.values():
         if not kv.lease:
-            state.keys.replace(kv.key, replace(kv, mod_revision=state.token))
+            state.keys.replace(kv.key, replace(kv, mod_revision=state.token), old.writers[kv.key])
     state.ledger.size += state.keys.size

@@ -1,10 +1,12 @@
 """The current keys, and which of them each lease has."""
 
+import sys
 from collections.abc import Iterator
 
 from sortedcontainers import SortedDict
 
 from raftlock.locks.keys.ring import Ring
+from raftlock.locks.keys.shares import Shares
 from raftlock_wire.keys import NO_END, KeyValue
 
 KEY_SIZE = 400
@@ -23,12 +25,19 @@ class KeySpace:
         self.revision = revision
         """The last one that changed a key. They are drawn from the fencing tokens, so have gaps."""
         self.ring = Ring(floor)
-        self.size = 0
+        self.sizes, self.key_counts, self.lease_counts = Shares(), Shares(), Shares()
         self.by_key: SortedDict = SortedDict()
+        self.writers: dict[bytes, str] = {}
+        """By key: the principal that wrote it last, and whose share it counts towards."""
         self.lease_tokens: dict[int, int] = {}
         """By lease id: the token under which the table has that lease."""
         self._attached: dict[int, set[bytes]] = {}
         """By lease id: its keys, if it has any."""
+
+    @property
+    def size(self) -> int:
+        """Return the size of all keys and values."""
+        return self.sizes.total
 
     def get(self, key: bytes) -> KeyValue | None:
         """Return a key's current version."""
@@ -63,11 +72,11 @@ class KeySpace:
         """Return how many keys a lease has."""
         return len(self._attached.get(lease, ()))
 
-    def replace(self, key: bytes, kv: KeyValue | None) -> KeyValue | None:
+    def replace(self, key: bytes, kv: KeyValue | None, writer: str = "") -> KeyValue | None:
         """Set a key, or with None delete it. Return what it was."""
         previous = self.get(key)
         if previous is not None:
-            self.size -= key_size(previous)
+            self._count(self.writers.pop(key), previous, -1)
             if previous.lease:
                 self._attached[previous.lease].remove(key)
                 if not self._attached[previous.lease]:
@@ -76,7 +85,12 @@ class KeySpace:
             del self.by_key[key]
         else:
             self.by_key[key] = kv
-            self.size += key_size(kv)
+            self.writers[key] = sys.intern(writer)
+            self._count(writer, kv, 1)
             if kv.lease:
                 self._attached.setdefault(kv.lease, set()).add(key)
         return previous
+
+    def _count(self, writer: str, kv: KeyValue, sign: int) -> None:
+        self.sizes.add(writer, sign * key_size(kv))
+        self.key_counts.add(writer, sign)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from raftlock.locks.model import KeyLease
 from raftlock.locks.state import State
+from raftlock.locks.versions import KEY_SHARES_SINCE
 from raftlock_wire import limits
 from raftlock_wire.keys import (
     Compare,
@@ -84,9 +85,13 @@ class Transaction:
         self._state = state
         self._space = state.keys
         self._principal = principal
+        self.writer = principal if state.version >= KEY_SHARES_SINCE else ""
+        """Keys of earlier versions all count as the anonymous principal's."""
         self.next_revision = state.token + 1
         """That of its changes, if it makes any."""
         self.events: list[KeyEvent] = []
+        self._previous_writers: list[str] = []
+        """One for each event."""
         self.work = 1
 
     def run(self, operation: KeyOperation) -> KeyResult:
@@ -97,12 +102,16 @@ class Transaction:
         """Take back all writes."""
         while self.events:
             event = self.events.pop()
-            self._space.replace(event.kv.key, event.previous)
+            self._space.replace(event.kv.key, event.previous, self._previous_writers.pop())
 
     def delete_key(self, key: bytes) -> None:
         """Delete a key that exists."""
-        deleted = KeyValue(key, b"", 0, self.next_revision, 0, 0)
-        self.events.append(KeyEvent(deleted, self._space.replace(key, None)))
+        self._write(KeyValue(key, b"", 0, self.next_revision, 0, 0))
+
+    def _write(self, kv: KeyValue) -> None:
+        self._previous_writers.append(self._space.writers.get(kv.key, ""))
+        previous = self._space.replace(kv.key, kv if kv.version else None, self.writer)
+        self.events.append(KeyEvent(kv, previous))
 
     @property
     def _revision(self) -> int:
@@ -203,7 +212,7 @@ class Transaction:
             before.version + 1,
             before.lease if asked.ignore_lease else asked.lease,
         )
-        self.events.append(KeyEvent(kv, self._space.replace(asked.key, kv)))
+        self._write(kv)
         if previous is None or not asked.prev_kv:
             return PutResult(self._revision, None)
         self._returned((previous,))

@@ -24,17 +24,25 @@ from raftlock.locks.store.encoding import Stored, decode_all
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.size import LOCK_SIZE
 from raftlock.locks.store.wait_queue import WaitQueue
-from raftlock.locks.versions import CLAIMS_SINCE, INCREMENTS_SINCE, KEYS_SINCE, SIZE_SINCE
+from raftlock.locks.versions import (
+    CLAIMS_SINCE,
+    INCREMENTS_SINCE,
+    KEY_SHARES_SINCE,
+    KEYS_SINCE,
+    SIZE_SINCE,
+)
 from raftlock_wire.codec import array_header
+from raftlock_wire.keys import KeyValue
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.own import pack_own
 
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
 CLAIMED, FORCINGS, KEY_SPACE, KEY_LEASES, KEYS, KEY_EVENTS, PLACEMENT = range(10, 17)
-FORMATS = 1, 2, 3, 4, 5
+FORMATS = 1, 2, 3, 4, 5, 6
 """1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size.
 4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk. 5 adds the key space,
-and a shard has a PLACEMENT chunk."""
+and a shard has a PLACEMENT chunk. 6 adds the writers of keys."""
+_FORMATS_SINCE = 1, INCREMENTS_SINCE, SIZE_SINCE, CLAIMS_SINCE, KEYS_SINCE, KEY_SHARES_SINCE
 OUTCOME_TYPES = (type(None), Grant, Waiter, Content, ClaimGrant, ClaimWaiter, ClaimContent)
 """What a slot's outcome may be of. The chunk holds the position in this tuple."""
 STEP_WORK = 500
@@ -51,9 +59,7 @@ def head(state: State) -> bytes:
     return pack_own(
         (
             HEAD,
-            FORMATS[
-                packed + sized + (state.version >= CLAIMS_SINCE) + (state.version >= KEYS_SINCE)
-            ],
+            sum(state.version >= since for since in _FORMATS_SINCE),
             state.applied_index,
             state.stamp_us,
             state.wall_us,
@@ -101,20 +107,30 @@ def key_space(state: State) -> Iterator[bytes]:
     if state.version < KEYS_SINCE:
         return iter(())
     space = state.keys
+    writers = space.writers.copy() if state.version >= KEY_SHARES_SINCE else None
+
+    def key_fields(kvs: list[KeyValue]) -> tuple[Any, ...]:
+        return (kvs,) if writers is None else (kvs, [writers[kv.key] for kv in kvs])
+
     return chain(
         [pack_own((KEY_SPACE, space.revision, space.ring.floor))],
         _in_parts(KEY_LEASES, list(state.grants.key_leases.values()), lambda _: LOCK_SIZE),
-        _in_parts(KEYS, list(map(space.by_key.__getitem__, space.by_key)), key_size),
+        _in_parts(KEYS, list(map(space.by_key.__getitem__, space.by_key)), key_size, key_fields),
         _in_parts(KEY_EVENTS, space.ring.copy(), event_size),
     )
 
 
-def _in_parts[T](kind: int, records: list[T], size_of: Callable[[T], int]) -> Iterator[bytes]:
+def _in_parts[T](
+    kind: int,
+    records: list[T],
+    size_of: Callable[[T], int],
+    fields: Callable[[list[T]], tuple[Any, ...]] = lambda part: (part,),
+) -> Iterator[bytes]:
     start = size = 0
     for end, record in enumerate(records, 1):
         size += size_of(record)
         if size >= KEY_CHUNK_SIZE or end == len(records):
-            yield pack_own((kind, records[start:end]))
+            yield pack_own((kind, *fields(records[start:end])))
             start, size = end, 0
 
 

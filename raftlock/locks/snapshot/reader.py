@@ -148,15 +148,17 @@ class SnapshotLoader[Table: State]:
         for name in filter(queues.by_resource.__contains__, names):
             queues.drop(name)
 
-    def _take_key_records(self, kind: int, records: Any) -> None:
+    def _take_key_records(self, kind: int, records: Any, writers: Any = None) -> None:
         space = self._table.keys
         if kind == chunks.KEY_LEASES:
             for lease in convert(records, list[KeyLease]):
                 self._table.grants.key_leases[lease.token] = lease
                 space.lease_tokens[lease.lease] = lease.token
+                space.lease_counts.add(lease.principal, 1)
         elif kind == chunks.KEYS:
-            for kv in convert(records, list[KeyValue]):
-                space.replace(kv.key, kv)
+            kvs = convert(records, list[KeyValue])
+            for kv, writer in zip(kvs, convert(writers or [""] * len(kvs), list[str]), strict=True):
+                space.replace(kv.key, kv, writer)
         else:
             space.ring.add(convert(records, list[KeyEvent]))
 

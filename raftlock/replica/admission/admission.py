@@ -30,6 +30,7 @@ from raftlock.replica.admission.table_checks import (
     ALL_LOGGED_SINCE,
     refusals_by_version,
     refusals_of_forcing,
+    refusals_of_values,
 )
 from raftlock.replica.admission.tracing import trace_notice
 from raftlock.replica.apply import Applier
@@ -302,6 +303,9 @@ class Admission:
         """Apply the limits on pages, leases and sessions, and answer what needs no leader."""
         if origin.local and frame.unlogged:
             frame = self._own_names(origin, frame)
+        size_max = self._applier.table.settings.key_value_limit
+        if origin.gateway and len(frame.payload) > size_max:
+            frame = self._without(origin, frame, refusals_of_values(frame.requests, size_max))
         refused = self._budget.shed_pages(origin, frame.unlogged, self._applier.table)
         refused += self._budget.shed_renewals(origin, frame.unlogged)
         if origin.local:

@@ -7,7 +7,8 @@ from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.admission.authorization import Rights, forbidden
 from raftlock.replica.admission.classify import overloaded
 from raftlock_wire.answers import Answer
-from raftlock_wire.requests import ForceRelease, Request
+from raftlock_wire.keys import Compare, KeysRefused, Problem, Put, parts_of
+from raftlock_wire.requests import ForceRelease, ReadKeys, Request, WriteKeys
 
 OLD_VERSION = "version"
 """A member's build lacks the command, or the cluster has not yet seen that all have it."""
@@ -24,6 +25,18 @@ def refusals_by_version(logged: Sequence[Request], version: int) -> list[Answer]
     ids = {request.id for request in logged if OPERATIONS[type(request)].since > version}
     # Requests are removed from their frame by id, so two that share one are both refused.
     return [overloaded(request.id, OLD_VERSION) for request in logged if request.id in ids]
+
+
+def refusals_of_values(requests: Sequence[Request], size_max: int) -> list[Answer]:
+    """Return the answers to requests with larger values, which older builds could not even decode."""
+    ids = {
+        request.id
+        for request in requests
+        if isinstance(request, ReadKeys | WriteKeys)
+        for part in parts_of(request.operation)
+        if isinstance(part, Put | Compare) and len(part.value) > size_max
+    }
+    return [KeysRefused(id=r.id, problem=Problem.VALUE_TOO_LARGE) for r in requests if r.id in ids]
 
 
 def refusals_of_forcing(

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from raftlock.locks import AUTO, SIZE_SINCE, LockTable, listing, setting_problem
-from raftlock.locks.versions import FEW_SESSIONS_MAX, MANY_SESSIONS_SINCE
+from raftlock.locks.versions import FEW_SESSIONS_MAX, KEY_SHARES_SINCE, MANY_SESSIONS_SINCE
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock_wire.answers import (
     Answer,
@@ -45,6 +45,8 @@ def admin_refusal(table: LockTable, request: Request) -> Answer | None:
             return BadRequest(id=request.id, field=field, problem=problem)
         if request.setting == "table_size_max":
             is_known = table.version >= SIZE_SINCE
+        elif request.setting in ("key_space_size_max", "key_value_size_max"):
+            is_known = table.version >= KEY_SHARES_SINCE
         elif request.setting == "sessions_max" and int(request.value) > FEW_SESSIONS_MAX:
             is_known = table.version >= MANY_SESSIONS_SINCE
     if is_known:
@@ -59,6 +61,9 @@ def settings_of(table: LockTable, *, audit_full: str) -> dict[str, int | str]:
     values = {"audit_full": audit_full, **table.settings.by_name}
     if table.version >= SIZE_SINCE:
         values["table_size_max"] = table.settings.table_size_max or AUTO
+    if table.version >= KEY_SHARES_SINCE:
+        values["key_space_size_max"] = table.settings.key_space_limit
+        values["key_value_size_max"] = table.settings.key_value_limit
     return values
 
 

@@ -4,6 +4,7 @@ from abc import ABC, abstractmethod
 from typing import Any
 from unittest.mock import ANY
 
+from raftlock.locks.versions import KEY_SHARES_SINCE
 from raftlock.testing.model.granting import Granting
 from raftlock.testing.model.key_space import Change, Draft, Keys, Lease, Refused
 from raftlock.testing.model.records import Answer, Timer
@@ -54,8 +55,17 @@ class KeyCommands(Granting, ABC):
             result = draft.run(operation)
         finally:
             self._key_work += draft.work
-        size = draft.keys.size
-        if size > self.state.keys.size and (size > limits.KEY_SPACE_SIZE_MAX or self._table_full()):
+        writer = self._principal if self.version >= KEY_SHARES_SINCE else ""
+        written = {change.pair.key: writer for change in draft.changes}
+        before = self.state.keys
+        after = draft.keys = draft.keys._replace(writers={**before.writers, **written})
+        own = after.written_by(writer)
+        size_max = int(self.state.settings.get("key_space_size_max", limits.KEY_SPACE_SIZE_DEFAULT))
+        if after.size > before.size and (
+            own.size + after.size > 2 * size_max or self._table_full()
+        ):
+            raise Refused(Problem.NO_SPACE)
+        if len(after.pairs) > max(len(before.pairs), 2 * limits.KEYS_MAX - len(own.pairs)):
             raise Refused(Problem.NO_SPACE)
         self._commit(draft)
         return (Status.OK, True, self.state.keys.revision, result)
@@ -73,7 +83,9 @@ class KeyCommands(Granting, ABC):
         """Return what a recovery keeps: the keys without a lease, as if they had just been written."""
         kept = [pair for pair in self.state.keys.pairs.values() if not pair.lease]
         pairs = {pair.key: pair._replace(mod=self.token) for pair in kept}
-        return Keys(revision=self.token, pairs=pairs, floor=self.token)
+        return Keys(
+            revision=self.token, pairs=pairs, floor=self.token, writers=self.state.keys.writers
+        )
 
     # Leases
 
@@ -88,7 +100,9 @@ class KeyCommands(Granting, ABC):
         keys = self.state.keys
         if lease_id in keys.leases:
             raise Refused(Problem.LEASE_EXISTS)
-        if len(keys.leases) >= limits.KEY_LEASES_MAX or self._table_full():
+        others = [one for one in keys.leases.values() if one.principal != self._principal]
+        uncounted = len(others) // 2 if self.version >= KEY_SHARES_SINCE else 0
+        if len(keys.leases) - uncounted >= limits.KEY_LEASES_MAX or self._table_full():
             raise Refused(Problem.NO_SPACE)
         self.token += 1
         while not lease_id and self.token in keys.leases:

@@ -77,11 +77,18 @@ class Keys(NamedTuple):
     """By id, oldest first."""
     ring: tuple[Change, ...] = ()
     floor: int = -1
+    writers: Mapping[bytes, str] = {}
+    """By key: the principal that wrote it last, if that is known."""
 
     @property
     def size(self) -> int:
         """Return what the keys take of their quota."""
         return sum(KEY_SIZE + len(pair.key + pair.value) for pair in self.pairs.values())
+
+    def written_by(self, principal: str) -> Keys:
+        """Return the keys that count towards a principal's share."""
+        own = {k: pair for k, pair in self.pairs.items() if self.writers.get(k, "") == principal}
+        return Keys(pairs=own)
 
     def keys_of(self, lease_id: int) -> list[bytes]:
         """Return the keys of a lease, in order."""

@@ -83,7 +83,7 @@ COPIES = {
 BUSY: Bounds = _of("raftlock_wire.limits", ORDINARY_REQUESTS_MAX=(3, 8))
 KEYS: Bounds = {
     **_of("raftlock_wire.limits",
-          KEY_WORK_MAX=(15, 20_000), KEY_SPACE_SIZE_MAX=(3_200, 64 << 20), KEY_LEASES_MAX=(5, 200_000),
+          KEY_WORK_MAX=(15, 20_000), KEY_SPACE_SIZE_DEFAULT=(3_200, 64 << 20), KEY_LEASES_MAX=(5, 200_000),
           KEYS_PER_LEASE_MAX=(2, 5_000), KEY_EVENTS_SIZE_MAX=(400, 2_000, 6_000),
           KEY_WATCH_BATCH_SIZE=(1, 600, 256 << 10), KEY_WATCH_WINDOW_SIZE=(1, 2_000, 1 << 20)),
     **_of("raftlock.locks.snapshot.chunks", KEY_CHUNK_SIZE=(1, 1_000, 256 << 10)),

@@ -235,7 +235,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "The etcd key space is at 90% of its quota."
-              description: "At the quota, writes that add data are refused, and so are new etcd locks. Delete keys with etcdctl del."
+              description: "From the quota on, the principals that store most can add no data and take no etcd locks. Delete keys with etcdctl del, or raise the setting key_space_size_max."
       - {eval_time: 19m, alertname: RaftlockKeyLeasesNearlyFull}
       - eval_time: 21m
         alertname: RaftlockKeyLeasesNearlyFull

@@ -121,6 +121,8 @@ def settings_set(
     Settings:
       audit_full                what to do when unshipped audit segments fill
                                 their space: refuse_acquires or drop_oldest
+      key_space_size_max        size limit of etcd's keys and values
+      key_value_size_max        size limit of one etcd value
       sessions_max              maximum number of open sessions
       slots_max                 maximum concurrent acquires per session
       table_size_max            lock table size limit, such as 4GiB, or auto
@@ -140,7 +142,7 @@ def settings_set(
       2   unknown setting or invalid value
       69  the cluster is unreachable or has no leader
     """
-    if setting == "table_size_max":
+    if setting.endswith("_size_max"):
         value = _in_bytes(value.strip())
 
     before: dict[int, int | str | None] = {}

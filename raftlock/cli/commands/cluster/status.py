@@ -226,6 +226,8 @@ def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
         "cluster_id",
         "table_size",
         "table_size_max",
+        "key_space_size",
+        "key_space_size_max",
         "voters",
         "voters_up",
         "rolled_back",
@@ -273,6 +275,11 @@ def warnings(statuses: list[NodeStatus]) -> list[str]:
         share = best.table_size / best.table_size_max
         if TABLE_WARN_SHARE <= share < 1:
             found.append(f"the lock table is at {share:.0%} of its limit. {_FREE_TABLE}")
+    if best is not None and 0 < TABLE_WARN_SHARE * best.key_space_size_max <= best.key_space_size:
+        found.append(
+            f"etcd's key space is at {best.key_space_size / best.key_space_size_max:.0%} of its limit, from which its largest "
+            "users can add nothing. Delete keys, or raise the setting key_space_size_max"
+        )
     for status in statuses:
         found += [
             f"node {node} has lost log entries that it had acknowledged (was it started from an old copy of its data directory?): "

@@ -12,7 +12,6 @@ from raftlock.gateways.etcd.rpc import Call, RpcError
 from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
 from raftlock.replica.admission.classify import DISK_FULL
-from raftlock_wire import limits
 from raftlock_wire.answers import NamedValues
 from raftlock_wire.requests import NodeStatus
 
@@ -49,7 +48,7 @@ class ClusterService:
             version=ETCD_VERSION,
             dbSize=size,
             dbSizeInUse=size,
-            dbSizeQuota=limits.KEY_SPACE_SIZE_MAX,
+            dbSizeQuota=int(status["key_space_size_max"]),
             leader=int(status["leader"]),
             raftIndex=int(status["commit_index"]),
             raftTerm=int(status["term"]),

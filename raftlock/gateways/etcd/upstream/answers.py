@@ -125,6 +125,7 @@ _PROBLEMS = {
     Problem.LEASE_EXISTS: Failure.LEASE_EXISTS,
     Problem.FOREIGN_LEASE: Failure.PERMISSION_DENIED,
     Problem.NO_SPACE: Failure.NO_SPACE,
+    Problem.VALUE_TOO_LARGE: Failure.TOO_LARGE,
     Problem.TOO_MUCH_WORK: Failure.TOO_MUCH_WORK,
 }
 _SHORTAGES = {

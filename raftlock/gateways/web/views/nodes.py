@@ -107,6 +107,11 @@ def _notices(status: Mapping[str, Any], node: str) -> Iterator[tuple[Tone, str]]
     if share >= TABLE_WARN_SHARE:
         text = f"The lock table is at {share:.0%} of its limit. Look for leaked locks."
         yield "bad" if share >= 1 else "warn", text
+    share = (
+        status["key_space_size"] / status["key_space_size_max"] if "key_space_size" in status else 0
+    )
+    if share >= TABLE_WARN_SHARE:
+        yield "warn", f"etcd's key space is at {share:.0%} of its limit. Look for leaked keys."
     if full := status.get("full"):
         text = f"{node} is out of space ({full}). As the leader, it refuses new locks."
         yield "bad" if status["role"] == "leader" else "warn", text

@@ -282,6 +282,7 @@ def status_of(monkeypatch: pytest.MonkeyPatch, *changes: dict) -> Result:
             "no locks can be granted: the leader's disk is full of audit segments",
         ),
         ([{"table_size": 100, "table_size_max": 100}], 69, "the lock table is full"),
+        ([{"key_space_size": 85, "key_space_size_max": 100}], 0, "etcd's key space is at 85%"),
         ([{"table_size": 85, "table_size_max": 100}], 0, "warning: the lock table is at 85%"),
         ([{"refuses_ms": 90_000}], 69, "no locks can be granted for another 90 s"),
         ([{"role": "follower", "refuses_ms": 90_000}], 69, "raftlock shorten-wait"),

@@ -1,5 +1,7 @@
 """The checks that a KV request passes before it is sent to the node."""
 
+import asyncio
+
 import pytest
 
 from raftlock.gateways.etcd.errors import Failure
@@ -7,6 +9,7 @@ from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import RpcError
 from raftlock.gateways.etcd.services.operations import CheckedTxn
 from raftlock_wire import limits
+from raftlock_wire.messages import Op
 from tests.unit.gateways.etcd_services.rig import CALL, fails, simulated
 
 
@@ -31,6 +34,7 @@ def nested(levels):
 
 
 LONG = b"k" * (limits.KEY_SIZE_MAX + 1)
+LARGEST_BY_DEFAULT = bytes(limits.KEY_VALUE_SIZE_DEFAULT)
 LARGE = bytes(limits.KEY_VALUE_SIZE_MAX + 1)
 REFUSED = {
     "no key": ([get(b"")], Failure.EMPTY_KEY),
@@ -62,7 +66,7 @@ ACCEPTED = {
     "128 operations": [get()] * 128,
     "all that the parent left": [txn([get()] * 127)],
     "deepest": [nested(limits.KEY_TXN_DEPTH_MAX - 1)],
-    "largest": [put(LONG[1:], value=LARGE[1:])],
+    "largest": [put(LONG[1:], value=LARGEST_BY_DEFAULT)],
     "delete twice": [delete(b"k"), delete(b"a", b"z")],
     "put at the end of a deleted range": [delete(b"a", b"k"), put(b"k")],
     "put on both paths": [txn([put(b"k")], [put(b"k")])],
@@ -90,7 +94,7 @@ async def test_the_node_carries_out_whatever_is_accepted(rig):
 
 @simulated
 async def test_a_transaction_that_exceeds_a_frame_fails_alone(rig):
-    large = pb.TxnRequest(success=[put(b"%d" % n, value=LARGE[1:]) for n in range(4)])
+    large = pb.TxnRequest(success=[put(b"%d" % n, value=LARGEST_BY_DEFAULT) for n in range(4)])
     await fails(rig.leader.kv.txn(CALL, large), Failure.TOO_LARGE)
     await rig.leader.put(b"k")
     assert len(rig.leader.links) == 1
@@ -113,3 +117,18 @@ async def test_a_transaction_that_cannot_write_is_not_logged(rig):
 )
 def test_a_transaction_is_serializable_only_if_it_asks(operations, is_serializable):
     assert CheckedTxn(pb.TxnRequest(success=operations)).is_serializable is is_serializable
+
+
+@simulated
+async def test_the_size_of_a_value_is_a_setting(rig):
+    over_default = LARGEST_BY_DEFAULT + b"x"
+    compared = pb.TxnRequest(compare=[{"key": b"k", "target": "VALUE", "value": over_default}])
+    await fails(rig.follower.put(b"k", over_default), Failure.TOO_LARGE)
+    await fails(rig.follower.kv.txn(CALL, compared), Failure.TOO_LARGE)
+
+    change = (int(Op.CHANGE_SETTING), 5, "key_value_size_max", str(len(LARGE) - 1), "for Vault")
+    rig.nodes.ask(rig.nodes.connect(rig.nodes.leader()), change)
+    await asyncio.sleep(0.5)
+    await rig.follower.put(b"k", LARGE[1:])
+
+    assert [kv.value for kv in await rig.follower.get(b"k")] == [LARGE[1:]]

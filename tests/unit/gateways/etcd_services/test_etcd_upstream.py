@@ -37,7 +37,7 @@ async def test_concurrent_calls_share_a_frame(rig):
 
 @simulated
 async def test_no_frame_exceeds_the_nodes_limits(rig):
-    large = [rig.leader.put(b"%d" % n, bytes(limits.KEY_VALUE_SIZE_MAX)) for n in range(9)]
+    large = [rig.leader.put(b"%d" % n, bytes(limits.KEY_VALUE_SIZE_DEFAULT)) for n in range(9)]
     many = [rig.leader.get(b"none") for _ in range(limits.FRAME_MESSAGES_MAX + 1)]
     await asyncio.gather(*large, *many)
     (link,) = rig.leader.links
@@ -169,8 +169,8 @@ async def test_access_keys_are_passwords_and_tokens(rig):
 
 @simulated
 async def test_writes_beyond_the_work_of_one_entry_are_retried_and_take_effect_once(rig):
-    await rig.leader.put(b"large", bytes(limits.KEY_VALUE_SIZE_MAX))
-    count = 2 + limits.KEY_WORK_MAX * limits.KEY_BYTES_PER_WORK // limits.KEY_VALUE_SIZE_MAX
+    await rig.leader.put(b"large", bytes(limits.KEY_VALUE_SIZE_DEFAULT))
+    count = 2 + limits.KEY_WORK_MAX * limits.KEY_BYTES_PER_WORK // limits.KEY_VALUE_SIZE_DEFAULT
     txn = pb.TxnRequest(
         success=[{"request_put": {"key": b"k"}}, {"request_range": {"key": b"large"}}]
     )

@@ -21,7 +21,7 @@ from raftlock_wire.keys import (
 )
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-from tests.unit.locks.kit import ADDRESS, ID, reloaded
+from tests.unit.locks.kit import ADDRESS, ID, Log, reloaded
 
 ALL = Range(b"\0", b"\0")
 FIRST = 1_001
@@ -117,7 +117,7 @@ def test_the_revision_moves_only_when_a_key_changes(log):
     [
         (Put(b"c", lease=7), None, Problem.LEASE_NOT_FOUND),
         (Put(b"c", ignore_value=True), None, Problem.KEY_NOT_FOUND),
-        (Put(b"c", b"v" * 2_000), ("KEY_SPACE_SIZE_MAX", 2_000), Problem.NO_SPACE),
+        (Put(b"c", b"v" * 2_000), ("KEY_SPACE_SIZE_DEFAULT", 2_000), Problem.NO_SPACE),
         (Put(b"c", lease=FIRST), ("KEYS_PER_LEASE_MAX", 1), Problem.NO_SPACE),
         (ALL, ("KEY_WORK_MAX", 6), Problem.TOO_MUCH_WORK),
     ],
@@ -254,3 +254,50 @@ def test_a_read_must_not_write_and_nesting_is_bounded():
     for request in (r.ReadKeys(ID, Txn((), (), (Delete(b"a"),)), False), r.WriteKeys(ID, deep)):
         with pytest.raises(BadField, match="operation"):
             request.check()
+
+
+def fill(log, principal, size):
+    """Put keys until one is refused, and return how many fitted."""
+    for count in range(1_000):
+        put = Put(b"%s/%03d" % (principal.encode(), count), bytes(size))
+        if write(log, put, principal=principal).status != Status.OK:
+            return count
+    pytest.fail("nothing was refused")
+
+
+@pytest.mark.parametrize(
+    ("limit", "value"), [("KEY_SPACE_SIZE_DEFAULT", 8_000), ("KEYS_MAX", 8)], ids=["bytes", "keys"]
+)
+def test_a_principal_leaves_a_share_to_the_next_also_after_a_reload(log, monkeypatch, limit, value):
+    monkeypatch.setattr(limits, limit, value)
+
+    counts = [fill(log, "a", 595), fill(log, "b", 595)]
+    log.table = reloaded(log.table)
+
+    assert [*counts, fill(log, "a", 595), fill(log, "c", 595)] == [8, 4, 8, 2]
+
+
+def test_a_principal_leaves_a_share_of_the_leases_to_the_next(log, monkeypatch):
+    monkeypatch.setattr(limits, "KEY_LEASES_MAX", 4)
+
+    def granted(principal):
+        log.table = reloaded(log.table)
+        answers = [do(log, r.GrantLease(ID, 0, 10_000), principal) for _ in range(5)]
+        return sum(answer.status == Status.OK for answer in answers)
+
+    assert list(map(granted, "aba")) == [4, 2, 0]
+
+
+def test_before_version_11_one_principal_can_fill_the_key_space(monkeypatch):
+    """Old logs must replay to the same state."""
+    monkeypatch.setattr(limits, "KEY_SPACE_SIZE_DEFAULT", 8_000)
+    log = Log(version=10)
+
+    assert [fill(log, "a", 595), fill(log, "b", 595)] == [8, 0]
+
+
+def test_the_size_of_the_key_space_is_a_setting(log):
+    log.do(Op.CHANGE_SETTING, "key_space_size_max", str(1 << 20), "a small machine")
+    log.table = reloaded(log.table)
+
+    assert fill(log, "a", 100_000) == 10

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from raftlock.locks import SETTINGS_SINCE, SIZE_SINCE, VERSIONS
+from raftlock.locks.versions import KEY_SHARES_SINCE
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import Nodes, fail_over
@@ -131,3 +132,13 @@ def test_the_commands_of_the_size_limit_wait_for_all_members(asked: tuple[Any, .
 
     assert (other[1], refused[:4]) == (Status.OK, (5, Status.REFUSED, True, "version"))
     assert nodes.table().applied_index == index
+
+
+@pytest.mark.parametrize("name", ["key_space_size_max", "key_value_size_max"])
+def test_the_sizes_of_the_key_space_wait_for_all_members(name):
+    nodes = Nodes(versions={n: version for n, version in VERSIONS.items() if n < KEY_SHARES_SINCE})
+    value = "1048576" if name == "key_space_size_max" else "500000"
+
+    refused = nodes.ask(nodes.connect(nodes.lead()), change(5, name, value))
+
+    assert refused[:4] == (5, Status.REFUSED, True, "version")
