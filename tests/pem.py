@@ -1,12 +1,31 @@
 """Certificates for tests, made anew each time: a signer, and whom it vouches for."""
 
 import ssl
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftlock.transport.tls import calling
+
+
+def ca_without_key_usage() -> trustme.CA:
+    """Return a CA such as `openssl req -x509` makes, which OpenSSL's strict mode refuses."""
+    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=plain")
+    now, day, pem = datetime.now(UTC), timedelta(days=1), serialization.Encoding.PEM
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + day)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    private = key.private_bytes(
+        pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    return trustme.CA.from_pem(certificate.public_bytes(pem), private)
 
 
 class Signer:
@@ -17,10 +36,13 @@ class Signer:
         self._ca = ca or trustme.CA(key_type=trustme.KeyType.ECDSA)
         self.ca = str(folder / f"{name}-ca.pem")
         self._ca.cert_pem.write_to_path(self.ca)
+        self.root = self.ca
 
     def below(self, name: str) -> Signer:
         """Return another signer, for whom this one vouches."""
-        return Signer(self._folder, name, self._ca.create_child_ca(key_type=trustme.KeyType.ECDSA))
+        child = Signer(self._folder, name, self._ca.create_child_ca(key_type=trustme.KeyType.ECDSA))
+        child.root = self.root
+        return child
 
     def sign(self, bearer: str, *names: str, until: datetime | None = None) -> tuple[str, str]:
         """Vouch that `bearer` has these host names. Return the paths of the certificate and of the key."""

@@ -10,7 +10,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Protocol
 
 from raftlock.gateways.ports import ClientPort
@@ -18,6 +18,7 @@ from raftlock.replica.admission.authorization import Access, digest_of
 from raftlock.replica.admission.decode import decode_frame
 from raftlock.replica.admission.principals import TokenVerdict
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
+from raftlock.server.identity.admitted import Admitted
 from raftlock.server.identity.key_ring import KeyRing
 from raftlock.server.identity.verifier import EXPIRED, KeyAwaited, Refusal, Verified, Verifier
 from raftlock_wire import limits
@@ -26,7 +27,7 @@ from raftlock_wire.ids import is_jwt
 from raftlock_wire.requests import Hello
 
 CHECK_EVERY_S = 0.25
-"""How often idle connections are checked. One that sends a frame is checked then."""
+"""How often idle connections whose token has ended are closed. One that sends a frame is checked then."""
 HOLD_S = 1.25
 """How long a hello waits for its turn or its key. With the next check, that is within the 2 s that
 clients wait for an answer."""
@@ -79,9 +80,10 @@ class TokenGate:
         self._access: Access | None = None
         self._new: set[int] = set()
         self._held: dict[int, _Held] = {}
+        """In the order of `until_s`."""
         self._queues: OrderedDict[str, OrderedDict[int, _Held]] = OrderedDict()
         """By host. Hosts take turns, so that one that sends bad tokens delays mostly itself."""
-        self._admitted: dict[int, Verified] = {}
+        self._admitted = Admitted()
         self._working: asyncio.Handle | None = None
         self._checking: asyncio.TimerHandle | None = None
         self._rested_s = 0.0
@@ -114,14 +116,14 @@ class TokenGate:
     def closed(self, conn_id: int) -> None:
         """Forget a connection."""
         self._new.discard(conn_id)
-        self._admitted.pop(conn_id, None)
+        self._admitted.discard(conn_id)
         if (held := self._held.pop(conn_id, None)) is not None:
             self._dequeue(held)
 
     def passes(self, port: ClientPort, payload: bytes) -> bool:
         """Return whether the replica may have a frame now. If not, it is held or its connection is closed."""
         conn_id = port.tag
-        if (verified := self._admitted.get(conn_id)) is not None:
+        if (verified := self._admitted.tokens.get(conn_id)) is not None:
             if verified.holds(time.time()):
                 return True
             self._end(conn_id, verified)
@@ -150,7 +152,7 @@ class TokenGate:
 
     def _decide(self, port: ClientPort, verdict: Verified | Refusal) -> None:
         if isinstance(verdict, Verified):
-            self._admitted[port.tag] = verdict
+            self._admitted.add(port.tag, verdict)
             port.principal = verdict.principal
             left_ms = int(min((verdict.expires_s - time.time()) * 1_000, limits.NUMBER_MAX))
             told = TokenVerdict(principal=verdict.principal, expires_in_ms=max(0, left_ms))
@@ -238,14 +240,13 @@ class TokenGate:
             self._checking = None
         for ring in self.verifier.rings.values():
             ring.poll()
-        now_s, wall_s = self._clock(), time.time()
-        late = (held for held in self._held.values() if held.until_s <= now_s)
+        now_s = self._clock()
+        late = takewhile(lambda held: held.until_s <= now_s, self._held.values())
         for held in list(islice(late, CLOSED_AT_ONCE)):
             self._close(held.port.tag, "refused", *_why_undecided(held))
-        ended = (item for item in self._admitted.items() if not item[1].holds(wall_s))
-        for conn_id, verified in list(islice(ended, CLOSED_AT_ONCE)):
+        for conn_id, verified in self._admitted.ended(time.time(), CLOSED_AT_ONCE).items():
             self._end(conn_id, verified)
-        if self.verifier.rings or self._admitted:
+        if self.verifier.rings or self._admitted.tokens:
             self._checking = self._loop.call_later(CHECK_EVERY_S, self._check)
 
 

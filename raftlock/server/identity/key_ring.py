@@ -18,7 +18,7 @@ log = logging.getLogger("raftlock.node")
 
 URL_EVERY_S, FILE_EVERY_S = 300.0, 10.0
 URL_PAUSE_S, FILE_PAUSE_S = 5.0, 0.5
-"""The least time between loads that unknown key IDs ask for. Anybody can send those."""
+"""The least time between loads that unknown key IDs and bad signatures ask for. Anybody can send those."""
 RETRY_S = 5.0
 KEY_IDS_MAX = 1_024
 """Unknown key IDs that are remembered, both before and after a load has failed to bring them."""
@@ -53,6 +53,11 @@ class KeyRing:
 
     def __len__(self) -> int:
         return len(self._keys)
+
+    @property
+    def expects_keys(self) -> bool:
+        """Return whether a load is in progress, and the previous one did not fail."""
+        return self._loading is not None and not self.failure
 
     def keys_for(self, key_id: str | None) -> list[Key]:
         """Return the keys that may have signed a token. The ID is optional on both sides."""

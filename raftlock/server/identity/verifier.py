@@ -141,10 +141,9 @@ class Verifier:
             verdict = _checked(token, key, ring.issuer)
             if verdict is not _SIGNATURE:
                 return verdict
-        if key_id is None:
-            # Without key IDs, this is the only sign of a rotation.
-            ring.ask_for(None)
-        return _SIGNATURE
+        # This is the only sign that a key was replaced under the same ID, or without one.
+        ring.ask_for(key_id)
+        return KeyAwaited(ring) if ring.expects_keys else _SIGNATURE
 
 
 def _digest(token: str) -> bytes:

@@ -10,8 +10,10 @@ from raftlock.client.core.core import ClientSession
 from raftlock.replica.admission.authorization import Access, digest_of
 from raftlock.replica.admission.principals import Issuer
 from raftlock.server.identity import gate
+from raftlock.server.identity.key_ring import FILE_EVERY_S
+from raftlock.server.identity.verifier import Verified
 from raftlock_wire.codec import pack
-from tests.issuer import AUDIENCE, ISSUER, Signer, jwks
+from tests.issuer import AUDIENCE, ISSUER, Signer, jwks, replace
 
 SIGNER = Signer()
 
@@ -58,11 +60,11 @@ async def node(tmp_path):
 
 
 async def test_bad_tokens_of_one_host_delay_neither_keys_nor_other_hosts(node):
-    known, forged = SIGNER.token(), Signer()
+    known = SIGNER.token()
     node.connect(1, known)
     await until(lambda: node.passed)
     for tag in range(100, 400):
-        node.connect(tag, forged.token(), "flood")
+        node.connect(tag, SIGNER.token(aud="other"), "flood")
     node.connect(2, known, "flood")
     node.connect(3, "key.with.dots", "flood")
     assert node.passed == [1, 2, 3]
@@ -90,6 +92,40 @@ async def test_no_frame_passes_after_the_expiry(node, monkeypatch):
     node.client_frame(port, b"late")
     assert node.passed == [1, 1]
     assert node.replica.close_client.call_args.args[:2] == (1, "token_expired")
+
+
+@pytest.mark.parametrize(
+    ("end", "reason"), [("expiry", "token_not_refreshed"), ("revocation", "token_revoked")]
+)
+async def test_idle_connections_are_closed_in_bounded_steps_without_a_scan(
+    node, tmp_path, monkeypatch, end, reason
+):
+    monkeypatch.setattr(gate, "CLOSED_AT_ONCE", 4)
+    other, ring = Signer("other"), node.gate.verifier.rings[ISSUER]
+    replace(tmp_path / "jwks", jwks(SIGNER, other))
+    node.now_s += FILE_EVERY_S
+    await until(lambda: len(ring) == 2)
+    lasting, ending = SIGNER.token(ttl=6_000), other.token(ttl=600)
+    for tag, token in enumerate([lasting] * 100 + [ending] * 11):
+        node.connect(tag, token)
+    await until(lambda: len(node.passed) == 111)
+    node.gate.closed(110)
+    monkeypatch.setattr(Verified, "holds", Mock(side_effect=AssertionError("a scan")))
+
+    if end == "expiry":
+        later_s = gate.time.time() + 600
+        monkeypatch.setattr(gate.time, "time", lambda: later_s)
+    else:
+        ring.keys_for("other")[0].trusted = False
+    closed, steps = node.replica.close_client, []
+    for _ in range(4):
+        node.gate._check()
+        steps.append(closed.call_count)
+
+    assert steps == [4, 8, 10, 10]
+    assert [(one.args[0], one.args[3]) for one in closed.mock_calls] == [
+        (tag, reason) for tag in range(100, 110)
+    ]
 
 
 async def test_without_keys_a_client_is_sent_to_another_node(tmp_path):

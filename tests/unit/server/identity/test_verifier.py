@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import os
 import ssl
 import time
 
@@ -11,11 +12,11 @@ import trustme
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
 from raftlock.replica.admission.principals import Issuer
-from raftlock.server.identity import key_ring, verifier
+from raftlock.server.identity import download, key_ring, verifier
 from raftlock.server.identity.jwks import JwksError, load_keys
 from raftlock.server.identity.verifier import KeyAwaited, Verifier
 from raftlock.telemetry.metrics import CLIENT_REASONS
-from tests.issuer import AUDIENCE, ISSUER, Signer, jwks, served
+from tests.issuer import AUDIENCE, ISSUER, Signer, jwks, replace, served
 
 ONE, TWO = Signer("one"), Signer("two")
 RSA = rsa.generate_private_key(65537, 2048)
@@ -59,6 +60,9 @@ def with_header(token, signature=None, **header):
 
 async def test_each_fault_has_its_reason(tmp_path):
     node, good = await trusting(tmp_path, ONE), ONE.token()
+    # After a load that was asked for, a bad signature cannot wait for another.
+    node.ring.ask_for("one")
+    await node.after(0)
     for reason, words, token in [
         ("expired", "has expired", ONE.token(ttl=-1)),
         ("expired", "has expired", ONE.token(ttl=-3600)),
@@ -126,14 +130,43 @@ async def test_the_cache_is_bounded_and_ends_with_the_token(tmp_path, monkeypatc
     assert node.verifier.cached(tokens[2]) is None
 
 
-async def test_a_refusal_is_forgotten_when_a_key_without_an_id_is_replaced(tmp_path):
-    node, new = await trusting(tmp_path, Signer(None)), Signer(None)
-    token = new.token()
-    (tmp_path / "jwks").write_text(jwks(new))
-    assert node.verify(token).reason == "token_signature"
+@pytest.mark.parametrize("key_id", ["main", None])
+async def test_a_key_that_is_replaced_under_its_id_is_reloaded_at_a_limited_rate(key_id):
+    first, second, third, forger = (Signer(key_id) for _ in range(4))
+    with served(jwks(first)) as server:
+        node = await Trusting(issuer(server.url)).after(0)
+        verified = node.verify(first.token())
 
-    await node.after(0)
-    assert (node.verifier.cached(token), node.verify(token).principal) == (None, "jwt:api:ann")
+        server.body = jwks(second)
+        assert isinstance(node.verify(second.token()), KeyAwaited)
+        await node.after(0)
+        assert node.verify(second.token()).principal == "jwt:api:ann"
+        assert not verified.holds(time.time())
+
+        server.body, early = jwks(third), third.token()
+        for token in [early, *(forger.token() for _ in range(20))]:
+            assert node.verify(token).reason == "token_signature"
+            await node.after(0.1)
+        assert len(server.requests) == 2
+        await node.after(key_ring.URL_PAUSE_S)
+        assert (node.verifier.cached(early), node.verify(early).principal) == (None, "jwt:api:ann")
+        assert len(server.requests) == 3
+
+
+async def test_a_load_that_hangs_does_not_keep_a_removed_key_valid(tmp_path, monkeypatch):
+    node, path = await trusting(tmp_path, ONE), tmp_path / "jwks"
+    verified = node.verify(ONE.token())
+    path.unlink()
+    os.mkfifo(path)
+    with path.open("rb+", buffering=0):  # Readers wait until this is closed.
+        with monkeypatch.context() as patch:
+            patch.setattr(download, "DOWNLOAD_TIMEOUT_S", 0.05)
+            await node.after(key_ring.FILE_EVERY_S)
+        assert "timed out" in node.ring.failure
+
+        replace(path, jwks(TWO))
+        await node.after(key_ring.RETRY_S)
+        assert (node.ring.failure, verified.holds(time.time())) == ("", False)
 
 
 async def test_rotation_an_outage_and_revocation():
