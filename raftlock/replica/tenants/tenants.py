@@ -5,6 +5,7 @@ from raftlock.replica.tenants.allowance import Allowance
 IDLE_US = 1_000_000
 """A principal is forgotten after one to two times this long without a request. Its token buckets are
 full again by then, so nothing is lost, and memory does not grow with the number of principals."""
+SWEPT_AT_ONCE = 1_000
 
 
 class Tenant:
@@ -43,6 +44,7 @@ class Tenants:
     def __init__(self) -> None:
         self._active: dict[str, Tenant] = {}
         self._sweep_us = 0
+        self._unswept: list[str] = []
 
     def __len__(self) -> int:
         return len(self._active)
@@ -52,20 +54,24 @@ class Tenants:
         tenant = self._active.get(principal)
         if tenant is None:
             tenant = self._active[principal] = Tenant()
-            if len(self._active) > 1:
-                tenant.has_rivals = next(iter(self._active.values())).has_rivals = True
+            tenant.has_rivals = len(self._active) > 1
+            if len(self._active) == 2:
+                next(iter(self._active.values())).has_rivals = True
         tenant.is_recent = True
         return tenant
 
     def sweep(self, now_us: int) -> None:
-        """Forget the idle tenants, if it is time to."""
+        """Forget some of the idle tenants, if it is time to."""
         if now_us < self._sweep_us:
             return
-        self._sweep_us = now_us + IDLE_US
-        self._active = {
-            principal: tenant
-            for principal, tenant in self._active.items()
-            if tenant.is_recent or tenant.size or tenant.requests
-        }
-        for tenant in self._active.values():
-            tenant.is_recent, tenant.has_rivals = False, len(self._active) > 1
+        self._unswept = self._unswept or list(self._active)
+        for _ in range(min(SWEPT_AT_ONCE, len(self._unswept))):
+            principal = self._unswept.pop()
+            tenant = self._active[principal]
+            if not (tenant.is_recent or tenant.size or tenant.requests):
+                del self._active[principal]
+            tenant.is_recent = False
+        if len(self._active) == 1:
+            next(iter(self._active.values())).has_rivals = False
+        if not self._unswept:
+            self._sweep_us = now_us + IDLE_US
