@@ -77,6 +77,36 @@ async def test_signing_in_and_out_in_two_tabs(site, page):
     assert await page.context.cookies() == []
 
 
+@pytest.mark.parametrize("then_as", [None, "billing"])
+async def test_signing_out_also_ends_a_tab_that_was_on_another_page(site, page, then_as):
+    """Back must not revive its credential, even if somebody else has signed in meanwhile."""
+    await sign_in(page, site)
+    away = await page.context.new_page()
+    await away.goto(f"{site.http(site.follower)}/?view=locks")
+    await expect(away.locator("#principal")).to_have_text("ops")
+    await away.goto(f"{site.http(site.leader_id)}/healthz")
+    await page.get_by_role("button", name="Sign out").click()
+    await expect(page.get_by_label("API key or JWT")).to_be_focused()
+    sent = []
+    page.context.on("request", lambda request: sent.append(request.headers.get("authorization")))
+    if then_as:
+        await page.keyboard.insert_text(KEYS[then_as])
+        await page.keyboard.press("Enter")
+        await expect(page.locator("#principal")).to_have_text(then_as)
+
+    await away.go_back()
+
+    for tab in (away, page):
+        await expect(
+            tab.locator("#principal" if then_as else "#principal, #sign-in")
+        ).to_be_visible()
+        assert await tab.locator("#principal").all_inner_texts() == ([then_as] if then_as else [])
+        assert KEYS["ops"] not in await tab.evaluate(
+            "JSON.stringify([sessionStorage, localStorage])"
+        )
+    assert f"Bearer {KEYS['ops']}" not in sent
+
+
 async def test_a_live_search_keeps_focus_selection_and_typed_text(site, page):
     async with site.async_client() as client:
         gone = await client.acquire("live/a", ttl=60)

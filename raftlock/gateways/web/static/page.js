@@ -11,28 +11,33 @@ const byId = (id) => document.getElementById(id);
 const policy = globalThis.trustedTypes?.createPolicy("view", { createHTML: (html) => html });
 
 // The credential. Session storage, unlike a cookie, is not sent to other ports of this host or with other sites' requests.
+// A tab that is closed or on another site keeps its session storage, and hears of no sign-out. So a credential counts only
+// while the ID of its sign-in, which is no secret, is in the local storage that all tabs share.
 
 const tabs = new BroadcastChannel("credential");
-const credential = () => sessionStorage.getItem("credential");
+const stored = () => JSON.parse(sessionStorage.getItem("signIn"));
+const isCurrent = (signIn) => Boolean(signIn) && signIn.id === localStorage.getItem("signIn");
+const credential = () => (isCurrent(stored()) ? stored().credential : null);
 
-function keepCredential(value) {
-  if (value) sessionStorage.setItem("credential", value);
-  else sessionStorage.removeItem("credential");
-  document.body.classList.toggle("signed-in", Boolean(value));
+function keep(signIn) {
+  if (isCurrent(signIn)) sessionStorage.setItem("signIn", JSON.stringify(signIn));
+  else sessionStorage.removeItem("signIn");
+  document.body.classList.toggle("signed-in", Boolean(credential()));
 }
 
 function signOut() {
-  keepCredential(null);
+  keep(null);
   byId("view").replaceChildren();
   location.replace("./");
 }
 
-// A link that is opened in a new tab gets the credential from the open ones, and signing out ends them all.
+addEventListener("storage", ({ key, newValue }) => key === "signIn" && !newValue && signOut());
+
+// A link that is opened in a new tab gets the credential from the open ones.
 tabs.onmessage = ({ data }) => {
-  if (data.signOut) signOut();
-  else if (data.wanted && credential()) tabs.postMessage({ offered: credential() });
-  else if (data.offered && !credential()) {
-    keepCredential(data.offered);
+  if (data.wanted && credential()) tabs.postMessage({ offered: stored() });
+  else if (isCurrent(data.offered) && !credential()) {
+    keep(data.offered);
     refresh();
   }
 };
@@ -44,7 +49,9 @@ function signIn() {
     return;
   }
   byId("credential").value = "";
-  keepCredential(value);
+  const id = localStorage.getItem("signIn") ?? crypto.getRandomValues(new Uint32Array(4)).join();
+  localStorage.setItem("signIn", id);
+  keep({ id, credential: value });
   if (new URLSearchParams(location.search).get("view") === "sign-in") history.replaceState(null, "", "./");
   refresh();
 }
@@ -132,7 +139,7 @@ async function refresh() {
     const page = new DOMParser().parseFromString(policy?.createHTML(html) ?? html, "text/html");
     // A proxy answers for a node that is down with a page of its own.
     if (!LIVE_PARTS.every((id) => page.getElementById(id))) throw new Error(`HTTP ${response.status}`);
-    if (response.status === 401) keepCredential(null);
+    if (response.status === 401) keep(null);
     show(page);
     shownAt = new Date();
     setUnreachable(false);
@@ -241,7 +248,7 @@ document.addEventListener("click", ({ target }) => {
   if (target.dataset.force) confirmForce(target);
   else if (target.id === "force-cancel") dialog.close();
   else if (target.id === "sign-out") {
-    tabs.postMessage({ signOut: true });
+    localStorage.removeItem("signIn");
     signOut();
   }
 });
@@ -254,6 +261,6 @@ document.addEventListener("submit", (event) => {
 });
 
 document.body.classList.toggle("secure", isSecureContext);
-keepCredential(credential());
+keep(stored());
 if (!credential()) tabs.postMessage({ wanted: true });
 refresh();
