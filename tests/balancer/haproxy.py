@@ -57,7 +57,7 @@ class HaProxy:
         self.tls = calling(signer.ca)
         self._folder = cluster.folder / f"haproxy-{self.http_port}"
         self._folder.mkdir()
-        shutil.copy(signer.ca, self._folder / "ca.pem")
+        shutil.copy(signer.root, self._folder / "root-ca.pem")
         pems = signer.sign("haproxy", HOST)
         (self._folder / "haproxy.pem").write_text("".join(Path(pem).read_text() for pem in pems))
         addresses = {" :7421": f" {HOST}:{self.http_port}"}

@@ -167,6 +167,23 @@ def test_a_client_keeps_its_connection_if_the_advertised_addresses_do_not_answer
     assert before["address"] == during["address"]
 
 
+def test_nodes_with_an_intermediate_ca_are_served_on_both_ports(tmp_path):
+    """The nodes and their clients trust only the intermediate, and HAProxy has the root."""
+    single, members = Cluster(tmp_path), Signer(tmp_path, "root").below("members")
+    single.ids, single.tls = (1,), members.caller("operator")
+    single.environment[1] = settings(members, 1)
+    try:
+        single.start_all()
+        wait_until(lambda: is_ready(single, 1))
+        with HaProxy(single, members) as proxy, closing(proxy.http()) as http:
+            status, granted = http.post("acquire", resourceId="below", **TERMS)
+            assert status == 200
+            with Client([proxy.endpoint], tls=members.ca) as native:
+                assert native.get("below").token == granted["lockToken"]
+    finally:
+        single.stop_all()
+
+
 def test_a_caller_does_not_get_the_identity_of_the_proxy(tmp_path, signer):
     """With client certificates, HAProxy shows its own on the HTTP port, and passes the caller's through on the other."""
     single, clients = Cluster(tmp_path), Signer(tmp_path, "clients")
