@@ -6,6 +6,7 @@ returns a value, use that in place of the original: it has been normalised (see 
 
 import ipaddress
 import operator
+import os
 import re
 import ssl
 from collections.abc import Callable, Iterable, Mapping
@@ -14,6 +15,7 @@ from numbers import Integral, Real
 from typing import Any, cast
 
 from raftlock.transport.threads import unpatched
+from raftlock.transport.tls import calling
 from raftlock_wire import limits
 from raftlock_wire.checks import check_metadata, check_owner, check_request, check_resource
 from raftlock_wire.codec import pack
@@ -22,7 +24,7 @@ from raftlock_wire.messages import Op
 
 _BOM = "\N{BYTE ORDER MARK}"
 
-type Tls = ssl.SSLContext | Callable[[], ssl.SSLContext] | None
+type Tls = str | os.PathLike[str] | ssl.SSLContext | Callable[[], ssl.SSLContext] | None
 type Seconds = float | timedelta
 
 
@@ -205,15 +207,18 @@ def access_key(value: str | None) -> str | None:
 
 
 def tls(value: Tls) -> ssl.SSLContext | None:
-    """Return the TLS context, calling the function that makes it if one was given."""
+    """Return the TLS context, which may be given as the path of a CA file or as a function."""
     if value is None:
         return None
+    if isinstance(value, str | os.PathLike):
+        try:
+            return calling(os.fspath(value))
+        except ValueError as error:
+            raise ValueError(f"tls: {error}") from None
     context = value() if callable(value) else value
     # gevent replaces SSLContext with a subclass. Accept contexts created before that too.
     if not isinstance(context, unpatched("ssl", "SSLContext")):
-        raise ValueError(
-            f"tls: {context!r} is not an ssl.SSLContext; use ssl.create_default_context(cafile=...)"
-        )
+        raise ValueError(f"tls: {context!r} is not an ssl.SSLContext or the path of a CA file")
     return cast("ssl.SSLContext", context)
 
 

@@ -98,7 +98,7 @@ class AsyncClient(Acquiring):
                 `user@host:pid`.
             request_timeout: Seconds for which a request is retried on any node, from 0.1 to 600. An
                 acquire gets its `wait` in addition.
-            tls: An `ssl.SSLContext`, or a function that returns one, to connect with TLS.
+            tls: Enables TLS: a CA file's path, an `ssl.SSLContext`, or a function returning one.
             access_key: The API key or JWT, if the nodes have an access file, or a function that
                 returns one. The function may be async, and is called again before a JWT expires.
             access_key_file: A file that holds the API key or JWT, in place of `access_key`. It is

@@ -164,7 +164,7 @@ def test_what_the_documents_show_runs(document: str, installed: Path, empty: Clu
 
 
 def test_it_speaks_tls(installed: Path, tmp_path: Path) -> None:
-    """Locks and watches use mTLS, from options or from the command line's variables."""
+    """Locks and watches use mTLS with intermediate CAs, from options or from the command line's variables."""
     secured = Secured(tmp_path)
     cert, key = secured.clients.sign("ann")
     script = """

@@ -30,11 +30,12 @@ HOST = "127.0.0.1"
 
 
 class Secured:
-    """A cluster, and who signs for it."""
+    """A cluster, and its CAs: two intermediates of one root, which nobody is given."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder)
-        self.members, self.clients = Signer(folder, "members"), Signer(folder, "clients")
+        root = Signer(folder, "root")
+        self.members, self.clients = root.below("members"), root.below("clients")
         self.strangers = Signer(folder, "strangers")
         for node_id in self.cluster.ids:
             cert, key = self.members.sign(f"node-{node_id}", HOST)

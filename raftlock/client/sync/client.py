@@ -79,7 +79,7 @@ class Client(SyncQueries):
                 `user@host:pid`.
             request_timeout: Seconds for which a request is retried on any node, from 0.1 to 600. An
                 acquire gets its `wait` in addition.
-            tls: An `ssl.SSLContext`, or a function that returns one, to connect with TLS.
+            tls: Enables TLS: a CA file's path, an `ssl.SSLContext`, or a function returning one.
             access_key: The API key or JWT, if the nodes have an access file, or a function that
                 returns one. The function may be async, and is called again before a JWT expires.
             access_key_file: A file that holds the API key or JWT, in place of `access_key`. It is
@@ -134,7 +134,7 @@ class Client(SyncQueries):
         if isinstance(self._make.keywords["tls"], unpatched("ssl", "SSLContext")):
             raise TypeError(
                 "an ssl.SSLContext cannot be pickled: give the Client a function that creates one,"
-                " such as tls=functools.partial(ssl.create_default_context, cafile=...)"
+                ' or the path of the CA, such as tls="ca.pem"'
             )
         return vars(self) | {"_engine": None, "_is_copy": True}
 

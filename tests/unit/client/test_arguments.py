@@ -250,7 +250,8 @@ def test_endpoints_may_be_one_string(node: FakeNode) -> None:
         ({"session_ttl": "5"}, "session_ttl: '5' is not a number of seconds from 1 to 300"),
         ({"request_timeout": None}, "request_timeout: None is not a number of seconds from 0.1 to"),
         ({"owner": ""}, "owner: 0 bytes"),
-        ({"tls": "ca.pem"}, "tls: 'ca.pem' is not an ssl.SSLContext"),
+        ({"tls": "ca.pem"}, "tls: ca.pem: No such file"),
+        ({"tls": True}, "tls: True is not an ssl.SSLContext"),
     ],
 )
 def test_a_client_is_not_made_of_wrong_values(options: Any, problem: str) -> None:

@@ -16,13 +16,14 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from raftlock.client import arguments
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import LOOK_EVERY_S
 from raftlock.server.net import certificates
 from raftlock.server.net.certificates import FIELDS, Certificates
 from raftlock.transport.tls import calling, earliest_expiry
-from tests.pem import Signer
+from tests.pem import Signer, ca_without_key_usage
 
 HOST = "127.0.0.1"
 PKCS8 = serialization.PrivateFormat.PKCS8
@@ -174,6 +175,19 @@ def test_one_signer_of_a_family_is_believed_alone(tmp_path: Path) -> None:
     assert shown_to(for_members, calling(members.ca, *node)) == "node"
     with pytest.raises(ssl.SSLCertVerificationError):
         shown_to(for_members, calling(members.ca, *clients.sign("ann")))
+
+
+def test_a_ca_without_key_usage_serves_members_and_the_python_client(tmp_path: Path) -> None:
+    """As `openssl req -x509` makes it. `ssl.create_default_context` would refuse it."""
+    members = Signer(tmp_path, "members", ca_without_key_usage())
+    node = members.sign("node", HOST)
+    for_members = Certificates(config(tmp_path, *node, members.ca)).for_members()
+    client = arguments.tls(Path(members.ca))
+    assert for_members is not None
+    assert client is not None
+    client.load_cert_chain(*node)
+
+    assert shown_to(for_members, client) == "node"
 
 
 def shown_to(called: ssl.SSLContext, caller: ssl.SSLContext) -> str:

@@ -75,7 +75,8 @@ function secureContextOf(options) {
   if ([options.ca ?? []].flat().some((ca) => !Buffer.from(ca).includes("-----BEGIN ")))
     throw new BadRequest("tls", "ca must be the contents of a PEM file, not its path");
   try {
-    return options.secureContext ?? tls.createSecureContext(options);
+    // Let an intermediate CA be a trust anchor. Requiring its root would also admit every other CA under that root.
+    return options.secureContext ?? tls.createSecureContext({ allowPartialTrustChain: true, ...options });
   } catch (error) {
     throw new BadRequest("tls", /** @type {Error} */ (error).message);
   }
