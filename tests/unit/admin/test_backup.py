@@ -58,6 +58,18 @@ def sealed(version, body):
 # The format
 
 
+def test_a_backup_of_the_released_build_is_restored():
+    path = Path(__file__).parents[2] / "storage/backups/format-1-95c1ab01.backup"
+    new = restored(decode(path.read_bytes()))
+
+    assert {kv.key.decode(): (kv.value, kv.version) for kv in new.table.keys.unordered()} == {
+        "config/mode": (b"second", 2),
+        "zoë/ключ": (b"", 1),
+    }
+    assert (new.table.settings.slots_max, new.audit_full) == (99, "drop_oldest")
+    assert new.table.token > 1799531046445311
+
+
 def test_the_golden_backup_is_restored():
     """A real cluster wrote it. Every later release must read it."""
     new = restored(BACKUP)
