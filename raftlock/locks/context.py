@@ -24,11 +24,13 @@ class Applied:
         "events",
         "key_events",
         "key_work",
+        "names",
         "new_grants",
         "owners",
         "queued",
         "sessions_ended",
         "sessions_opened",
+        "steps",
         "suspects",
         "transitions",
         "updated_grants",
@@ -52,6 +54,10 @@ class Applied:
         """The changes of the key space, in order."""
         self.key_work = 0
         """What its commands have done so far, in the unit of `KEY_WORK_MAX`."""
+        self.steps = 0
+        """The same in the unit of `STEPS_PER_ENTRY_MAX`."""
+        self.names = 0
+        """The claims that its commands asked for, or of the grants that they named. For pacing."""
         self.queued: list[tuple[int, int, int, int]] = []
         """(session, slot, n, wait_ms)"""
         self.dequeued: list[tuple[int, int, int]] = []

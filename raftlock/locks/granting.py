@@ -1,8 +1,8 @@
 """Who gets a resource, and when: every grant begins and ends here (rules P1 to P4).
 
 A command does a bounded amount of work, since all nodes apply an entry in one go. One step is one
-claim of a grant or waiter that is removed. What a command leaves undone, the leader continues with
-sweeps.
+claim of a grant or waiter that is removed. An entry's steps are bounded too. What a command leaves
+undone, the leader continues with sweeps.
 """
 
 from collections import deque
@@ -17,6 +17,7 @@ from raftlock.locks.state import State
 from raftlock.locks.store.holders import Load
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.size import REMEMBERED_SIZE, SLOT_SIZE, claims_size
+from raftlock.locks.versions import ENTRY_STEPS_SINCE
 from raftlock_wire import limits
 from raftlock_wire.answers import OfferedEvent
 from raftlock_wire.effects import Effect
@@ -96,6 +97,15 @@ def with_claims(grant: Grant, claims: tuple[Claim, ...]) -> ClaimGrant:
     return ClaimGrant(*astuple(grant) + (claims, 0))  # noqa: RUF005 (one tuple, for the type checker)
 
 
+def may_step(state: State, applied: Applied, steps: int) -> bool:
+    """Return whether a command that has so many steps left may take one in its entry."""
+    return steps > 0 and not _is_spent(state, applied)
+
+
+def _is_spent(state: State, applied: Applied) -> bool:
+    return applied.steps >= limits.STEPS_PER_ENTRY_MAX and state.version >= ENTRY_STEPS_SINCE
+
+
 def remove(state: State, grant: Grant, cause: Transition, applied: Applied, steps: int) -> int:
     """End a grant, and serve the queues of its resources. Return the steps that are left."""
     state.grants.remove(grant)
@@ -105,7 +115,9 @@ def remove(state: State, grant: Grant, cause: Transition, applied: Applied, step
         owner.locks.pop(grant.token, None)
         owner.detached.pop(grant.token, None)
     if type(grant) is Grant and grant.resource not in state.queues.by_resource:
+        applied.steps += 1
         return steps - 1
+    applied.steps += len(grant.claims)
     return _left(state, grant.claims, applied, steps - len(grant.claims))
 
 
@@ -132,8 +144,16 @@ def clear_ended(state: State, claims: tuple[Claim, ...], applied: Applied) -> No
     """Remove what ended sessions have left on these resources, as far as one command can."""
     steps = limits.STEPS_PER_COMMAND_MAX
     for claim in claims:
-        for grant in list(filter(state.is_orphan, oldest_holders(state, claim.resource))):
-            if steps <= 0:
+        if not state.has_orphans(claim.resource):
+            continue
+        if _is_spent(state, applied):
+            return
+        oldest = list(oldest_holders(state, claim.resource))
+        orphans = list(filter(state.is_orphan, oldest))
+        # The orphans may all be further back, and then each acquire would search in vain.
+        applied.steps += len(oldest) - len(orphans)
+        for grant in orphans:
+            if not may_step(state, applied, steps):
                 return
             steps = revoke(state, grant, Transition.SESSION_ENDED, applied, steps)
     _left(state, claims, applied, steps)
@@ -159,7 +179,7 @@ def hand_over(state: State, resources: Iterable[str], applied: Applied, steps: i
         waiter = _next_to_leave(state, resource)
         if waiter is None:
             queues.pending_handoff.pop(resource, None)
-        elif steps <= 0:
+        elif not may_step(state, applied, steps):
             # New acquires queue behind the remaining waiters until a sweep has got through them.
             queues.pending_handoff[resource] = None
         else:
@@ -189,6 +209,7 @@ def _next_to_leave(state: State, resource: str) -> Waiter | None:
 def _dequeue(state: State, session: Session, waiter: Waiter, applied: Applied) -> None:
     del session.waiting[waiter.slot]
     state.queues.remove(waiter)
+    applied.steps += len(waiter.claims)
     applied.dequeued.append((waiter.session, waiter.slot, waiter.n))
 
 

@@ -21,8 +21,8 @@ from raftlock_wire.invariant import check
 from raftlock_wire.keys import KeyEvent
 
 APPLY_COMMANDS_MAX = 500
-"""A turn starts no further entry after this many commands. The node must keep answering its
-leader, and candidates, whose elections take four of its turns."""
+"""A turn starts no further entry after this many commands, steps or names. The node must keep
+answering its leader, and candidates, whose elections take four of its turns."""
 KEY_WORK_A_COMMAND = 20
 """This much work on keys counts as one more command. It also bounds the bytes of a turn's answers."""
 APPLY_ENTRIES_MAX = 32
@@ -216,7 +216,8 @@ class Applier:
                 self._journal.applied(entry.index, entry.wall_us, applied.transitions)
             if self.key_events is not None:
                 self.key_events += applied.key_events
-            commands += count + 1 + applied.key_work // KEY_WORK_A_COMMAND
+            work = max(count, applied.steps, applied.names)
+            commands += 1 + work + applied.key_work // KEY_WORK_A_COMMAND
             self._was_large = count >= GATHER_FROM
             if self._counters is not None:
                 self._counters.applied(entry.index)

@@ -39,6 +39,7 @@ def bounded_log(seed, length):
         patch.multiple(
             limits,
             STEPS_PER_COMMAND_MAX=(1, 2, 3, 500)[seed % 4],
+            STEPS_PER_ENTRY_MAX=(3, 4, 6, 5_000, 5_000)[seed % 5],
             HOLDERS_PER_RESOURCE_MAX=rng.choice((3, 100, 100)),
             FORCINGS_KEPT_MAX=rng.choice((4, 1_000)),
             FORCINGS_SHOWN_MAX=rng.choice((2, 8)),

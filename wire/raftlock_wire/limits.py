@@ -95,6 +95,8 @@ LOGGED_RENEWAL_TTL_MS_DEFAULT = 60_000
 
 # Apply
 STEPS_PER_COMMAND_MAX = 500
+STEPS_PER_ENTRY_MAX = 5_000
+"""After this many steps, the commands of an entry leave waiters and orphans to sweeps."""
 HOLDERS_PER_RESOURCE_MAX = 200_000
 """Beyond this many holders no claim fits, whatever the limits."""
 FORCINGS_KEPT_MAX = 1_000

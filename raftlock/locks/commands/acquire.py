@@ -23,7 +23,7 @@ from raftlock.locks.state import State
 from raftlock.locks.store.holders import NO_LIMIT, Load
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import outcome
-from raftlock.locks.versions import SIZE_SINCE
+from raftlock.locks.versions import ENTRY_STEPS_SINCE, SIZE_SINCE
 from raftlock_wire.answers import (
     Answer,
     BadRequest,
@@ -71,6 +71,8 @@ _GRANTED = Transition.GRANTED
 
 def acquire(state: State, request: AnyAcquire, context: Context) -> Answer:
     """Grant, queue or refuse an acquire, or repeat the recorded outcome of its key."""
+    if type(request) is AcquireClaims:
+        context.applied.names += len(request.claims) + len(request.holding)
     session = state.sessions.live(request.session)
     if session is None:
         return SessionExpired(id=request.id)
@@ -116,6 +118,8 @@ def _is_blocked(state: State, claim: Claim) -> bool:
         return False
     if not state.sessions.ending or claim.resource in state.queues.by_resource:
         return True
+    if state.version >= ENTRY_STEPS_SINCE:
+        return not state.has_orphans(claim.resource)
     live = Load(0, NO_LIMIT)
     for grant in granting.oldest_holders(state, claim.resource):
         if not state.is_orphan(grant) and (held := claim_on(claim.resource, grant)):

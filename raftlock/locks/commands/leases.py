@@ -63,6 +63,7 @@ def _audit(grant: Grant, applied: Applied) -> None:
     """Tell the audit what a successful command does not say of its grant."""
     applied.owners.append(grant.owner)
     if type(grant) is ClaimGrant and not is_exclusive(grant.claims):
+        applied.names += len(grant.claims)
         applied.note(Effect.CLAIMS, grant.claims)
 
 

@@ -19,18 +19,18 @@ def sweep_session(state: State, request: SweepSession, context: Context) -> Answ
     session = state.sessions.to_change(request.session)
     if session is None or not session.ended:
         return Answer(id=0)
-    steps = limits.STEPS_PER_COMMAND_MAX
+    steps, applied = limits.STEPS_PER_COMMAND_MAX, context.applied
     # Listed in one pass: each new iterator of a dict skips all the entries deleted from its front.
     for token, resource in list(islice(session.locks.items(), steps)):
-        if steps <= 0:
+        if not granting.may_step(state, applied, steps):
             break
         grant = state.grants.get(resource, token)
         assert grant is not None, "a session's locks are current grants"
-        steps = granting.revoke(state, grant, Transition.SESSION_ENDED, context.applied, steps)
+        steps = granting.revoke(state, grant, Transition.SESSION_ENDED, applied, steps)
     for slot in list(islice(session.waiting, max(steps, 0))):
         # Serving the queues of an earlier one may have removed it.
-        if steps > 0 and slot in session.waiting:
-            steps = granting.withdraw(state, session, slot, context.applied, steps)
+        if granting.may_step(state, applied, steps) and slot in session.waiting:
+            steps = granting.withdraw(state, session, slot, applied, steps)
     state.sessions.forget_if_swept(session)
     return Answer(id=0)
 

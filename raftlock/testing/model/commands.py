@@ -8,6 +8,7 @@ from unittest.mock import ANY
 from msgspec import to_builtins
 
 from raftlock.locks.store import size
+from raftlock.testing.model.granting import ENTRY_STEPS_SINCE
 from raftlock.testing.model.key_commands import RESTORING, KeyCommands
 from raftlock.testing.model.key_space import Keys, Refused
 from raftlock.testing.model.records import (
@@ -86,7 +87,7 @@ class Model(KeyCommands):
         self._index, self._stamp_us, self._wall_us = index, stamp_us, wall_us
         self.version = self._next_version
         self.events, self.transitions, self.expired = [], [], []
-        self.key_changes, self._key_work = [], 0
+        self.key_changes, self._key_work, self._entry_steps = [], 0, 0
 
     def end_entry(self) -> None:
         """Apply the defaults of a version that the entry has raised."""
@@ -268,6 +269,8 @@ class Model(KeyCommands):
             return True
         if not self._unswept:
             return not fits(claim, state.granted(name))
+        if self.version >= ENTRY_STEPS_SINCE:
+            return not fits(claim, state.granted(name)) and not self._has_orphans(name)
         return not within_limits(claim, [g for g in self._oldest(name) if not state.is_orphan(g)])
 
     def _place(self, acquire: Acquire) -> int:
@@ -350,10 +353,10 @@ class Model(KeyCommands):
         if session_id in state.sessions:
             return
         for grant in list(state.grants.values()):
-            if self._steps > 0 and grant.session == session_id and not grant.ttl_ms:
+            if self._may_step and grant.session == session_id and not grant.ttl_ms:
                 self._end(grant, Transition.SESSION_ENDED)
         for waiter in [waiter for waiter in state.waiters if waiter.session == session_id]:
-            if self._steps > 0 and waiter in state.waiters:
+            if self._may_step and waiter in state.waiters:
                 self._withdraw(waiter)
         self._forget_if_swept(session_id)
 

@@ -8,8 +8,11 @@ from typing import Any
 
 from raftlock.testing.model.records import Acquire, Answer, Claim, Slot
 from raftlock.testing.model.state import State, fits
+from raftlock_wire import limits
 from raftlock_wire.messages import Event, Transition
 from raftlock_wire.status import Status
+
+ENTRY_STEPS_SINCE = 11
 
 
 class Granting:
@@ -25,10 +28,24 @@ class Granting:
         self._steps_max = steps_max
         self._steps = 0
         """What the current command may still do."""
+        self._entry_steps = 0
+        """What the current entry has done."""
         self._postponed: set[str] = set()
         """Names whose queues a command had no steps left for. They are left to sweeps."""
         self._slots: dict[tuple[int, int], Slot] = {}
         self._index = self._stamp_us = self._wall_us = 0
+
+    @property
+    def _is_spent(self) -> bool:
+        return self.version >= ENTRY_STEPS_SINCE and self._entry_steps >= limits.STEPS_PER_ENTRY_MAX
+
+    @property
+    def _may_step(self) -> bool:
+        return self._steps > 0 and not self._is_spent
+
+    def _step(self, removed: Acquire) -> None:
+        self._steps -= len(removed.names)
+        self._entry_steps += len(removed.names)
 
     def _push(self, session_id: int, event: Event, *fields: Any) -> None:
         session = self.state.sessions.get(session_id)
@@ -59,7 +76,7 @@ class Granting:
         """End a grant on all its names (P3), and serve their queues."""
         del self.state.grants[grant.token]
         self.transitions.append((cause, grant.token))
-        self._steps -= len(grant.names)
+        self._step(grant)
         self._serve(grant.names)
 
     def _withdraw(self, waiter: Acquire) -> None:
@@ -69,7 +86,7 @@ class Granting:
 
     def _dequeue(self, waiter: Acquire) -> None:
         self.state.waiters.remove(waiter)
-        self._steps -= len(waiter.names)
+        self._step(waiter)
         self._postponed = {name for name in self._postponed if self.state.queue(name)}
 
     def _serve(self, names: list[str]) -> None:
@@ -79,7 +96,7 @@ class Granting:
         for name in turns:
             self._postponed.discard(name)
             waiter = self._movable(name)
-            if waiter and self._steps <= 0:
+            if waiter and not self._may_step:
                 self._postponed.add(name)
             elif waiter:
                 self._dequeue(waiter)
@@ -100,12 +117,20 @@ class Granting:
         """Return the grants of a name that one command may look at."""
         return self.state.granted(name)[: self._steps_max]
 
+    def _has_orphans(self, name: str) -> bool:
+        return any(map(self.state.is_orphan, self.state.granted(name)))
+
     def _make_room(self, names: list[str]) -> None:
         """Remove what ended sessions have left on these names."""
         self._steps = self._steps_max
         for name in names:
+            if not self._has_orphans(name):
+                continue
+            if self._is_spent:
+                return
+            self._entry_steps += sum(not self.state.is_orphan(one) for one in self._oldest(name))
             for orphan in filter(self.state.is_orphan, self._oldest(name)):
-                if self._steps <= 0:
+                if not self._may_step:
                     return
                 self._end(orphan, Transition.SESSION_ENDED)
         self._serve(names)

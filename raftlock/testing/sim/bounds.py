@@ -22,6 +22,7 @@ def _of(module: str, **choices: tuple[int, ...]) -> Bounds:
 SMALL: Bounds = {
     **_of("raftlock_wire.limits",
           STEPS_PER_COMMAND_MAX=(2, 2, 4, 500), TURN_WORK_MAX=(40, 400, 2_000),
+          STEPS_PER_ENTRY_MAX=(3, 8, 5_000),
           TURN_FRAMES_FEW=(0, 3, 1_000), TURN_SHARE=(16, 512), TURN_RENEWALS_MAX=(1, 10, 1_000),
           FORCINGS_KEPT_MAX=(3, 1_000), WATCH_CHANGES_MAX=(1, 3, 1_000),
           WATCH_HISTORY_SIZE_MAX=(2_000, 4 << 20), WATCH_BACKLOG_SIZE_MAX=(2_000, 8 << 20),
