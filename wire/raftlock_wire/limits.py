@@ -108,7 +108,7 @@ CYCLE_WAITERS_MAX = 32
 EXPIRIES_PER_ENTRY_MAX = 1_000
 """Leases and sessions that one entry may end, so that clients' requests get in between."""
 DUE_STEPS_PER_ENTRY_MAX = 500
-"""Sessions, waits and dead waiters that one entry may remove. Each costs far more than a lease."""
+"""Sessions and waits that one entry may end. Each costs far more than a lease."""
 TIMEOUTS_PER_ENTRY_MIN = 100
 """Waits that an entry may end however many leases are due, so a mass expiry delays no TIMEOUT."""
 

@@ -1,6 +1,7 @@
 """Sweeps: logged commands that continue, in bounded steps, what one command could not finish."""
 
-from itertools import islice
+from collections.abc import Collection
+from itertools import chain, filterfalse, islice
 
 from raftlock.locks import granting
 from raftlock.locks.context import Context
@@ -9,6 +10,10 @@ from raftlock_wire import limits
 from raftlock_wire.answers import Answer
 from raftlock_wire.messages import Transition
 from raftlock_wire.requests import SweepResource, SweepSession
+
+type Sweep = SweepSession | SweepResource
+type Swept = int | str
+"""The id of an ended session, or a resource whose queue is still to be served."""
 
 SWEEP_STEPS_AT_ONCE = 500
 """Steps of the sweeps that a leader proposes together. Other clients wait while they are applied."""
@@ -42,20 +47,30 @@ def sweep_resource(state: State, request: SweepResource, context: Context) -> An
     return Answer(id=0)
 
 
-def open_sweeps(state: State) -> list[SweepSession | SweepResource]:
-    """Return the next sweeps that the state calls for, oldest first."""
-    found: list[SweepSession | SweepResource] = []
+def open_sweeps(state: State, begun: Collection[Swept] = ()) -> list[Sweep]:
+    """Return the next sweeps that the state calls for, oldest first.
+
+    Those that have `begun` come last, in that order, so that a large one holds up no other.
+    """
+    found: list[Sweep] = []
     steps = 0
-    for session_id in state.sessions.ending:
+    new = filterfalse(
+        begun.__contains__, chain(state.sessions.ending, state.queues.pending_handoff)
+    )
+    for swept in chain(new, begun):
         if steps >= SWEEP_STEPS_AT_ONCE:
-            return found
-        session = state.sessions.get(session_id)
-        assert session is not None
-        steps += min(limits.STEPS_PER_COMMAND_MAX, len(session.locks) + len(session.waiting))
-        found.append(SweepSession(0, session_id))
-    for resource in state.queues.pending_handoff:
-        if steps >= SWEEP_STEPS_AT_ONCE:
-            return found
-        steps += min(limits.STEPS_PER_COMMAND_MAX, state.queues.length(resource))
-        found.append(SweepResource(0, resource))
+            break
+        steps += sweep_steps(state, swept)
+        found.append(SweepSession(0, swept) if isinstance(swept, int) else SweepResource(0, swept))
     return found
+
+
+def sweep_steps(state: State, swept: Swept) -> int:
+    """Return about how many steps the next sweep of an ended session or of a queue takes."""
+    if isinstance(swept, str):
+        left = state.queues.length(swept)
+    else:
+        session = state.sessions.get(swept)
+        assert session is not None
+        left = len(session.locks) + len(session.waiting)
+    return min(limits.STEPS_PER_COMMAND_MAX, max(1, left))

@@ -5,10 +5,13 @@ share of the next entry, which its connections share in turn. A connection is he
 requests in flight, or if its tenant has and is not the only one. Heavy connections also share a small
 limit on unapplied commands, so that other clients do not queue behind them. That limit is lifted
 while they are the only clients.
+
+While the leader is behind with what is due, clients may add only a part of what it removes (`pace`).
 """
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import Any, NamedTuple
 
 from raftlock.replica.admission.connection import ClientConnection
@@ -33,6 +36,9 @@ HEAVY_COMMANDS_MAX = 512
 """Unapplied commands of all heavy connections while others are active. One frame may exceed it."""
 ENTRIES_ALONE = 32
 """After this many entries without any other client, heavy connections may fill a whole write."""
+LIGHT_PACE, HEAVY_PACE = 1 / 2, 1 / 4
+"""The sheddable commands that light and heavy connections may log for each step of a backlog.
+Each can add one step to it, so together they must stay below one."""
 
 
 @dataclass(slots=True)
@@ -50,11 +56,12 @@ class Group:
     """What the leader does once the group is applied. Its own commands have one each."""
     reservations: Sequence[Callable[[], None]] = ()
     """Each ends a reservation of its principal's quota, once the group is applied or given up."""
+    hidden_names: int = 0
 
     @property
     def work(self) -> int:
-        """Return how many commands it counts as. An acquire of several names counts each of them."""
-        return max(len(self.requests), self.sheddable)
+        """Return how many commands it counts as. A command on several names counts each of them."""
+        return max(len(self.requests), self.sheddable) + self.hidden_names
 
     def settle(self) -> None:
         """Stop counting a client's group against its tenant."""
@@ -89,14 +96,16 @@ class Batcher:
         self._heavy_in_log = 0
         self._alone = 0
         """Entries since the last one with a request of a light connection."""
+        self._light_room = self._heavy_room = inf
+        """The sheddable commands that may still be taken. A large group leaves a debt."""
         self._own: list[Request] = []
         self._hooks: list[Any] = []
         """One for each of the leader's own commands."""
 
     def __bool__(self) -> bool:
         """Return whether the next entry would hold anything."""
-        waits = self._arrived or self._own or self._backlog.count
-        return bool(waits or (self._heavy.count and self._takes_heavy))
+        light = (self._arrived or self._backlog.count) and self._light_room > 0
+        return bool(light or self._own or (self._heavy.count and self._takes_heavy))
 
     def __len__(self) -> int:
         return len(self._arrived) + self._backlog.count + self._heavy.count + bool(self._own)
@@ -105,7 +114,18 @@ class Batcher:
     def _takes_heavy(self) -> bool:
         alone = self._alone >= ENTRIES_ALONE
         most = BATCHES_A_WRITE * BATCH_COMMANDS_MAX if alone else HEAVY_COMMANDS_MAX
-        return self._heavy.count > 0 and self._heavy_in_log < most
+        return self._heavy.count > 0 and self._heavy_in_log < most and self._heavy_room > 0
+
+    def pace(self, steps: int | None) -> None:
+        """Let clients follow so many steps of a backlog that are being proposed. None: there is none.
+
+        Light connections have room of their own, so that they do not wait for a flood's debt.
+        """
+        if steps is None:
+            self._light_room = self._heavy_room = inf
+        else:
+            self._light_room = min(self._light_room + steps * LIGHT_PACE, BATCH_COMMANDS_MAX)
+            self._heavy_room = min(self._heavy_room + steps * HEAVY_PACE, BATCH_COMMANDS_MAX)
 
     def add(
         self,
@@ -114,13 +134,16 @@ class Batcher:
         body: bytes,
         *,
         sheddable: int,
+        hidden_names: int = 0,
         hooks: tuple[Any, ...] = (),
         reservations: Sequence[Callable[[], None]] = (),
     ) -> None:
         """Add a client's requests. `body` is their encoding, which is logged unchanged."""
         encoded = array_header(2 + len(requests)) + origin.envelope + body
         content = (origin.principal, origin.address, *requests)
-        group = Group(origin, requests, content, encoded, sheddable, hooks, reservations)
+        group = Group(
+            origin, requests, content, encoded, sheddable, hooks, reservations, hidden_names
+        )
         tenant = origin.tenant
         tenant.logged += len(requests)
         if (
@@ -145,7 +168,10 @@ class Batcher:
         self._hooks += [hook] * len(requests)
 
     def take(
-        self, renewals: dict[int, int] | None = None, affects: Affects = lambda _, __: True
+        self,
+        renewals: dict[int, int] | None = None,
+        affects: Affects = lambda _, __: True,
+        hidden_names: Callable[[Request], int] = lambda _: 0,
     ) -> Batch:
         """Remove and return what fits into one entry.
 
@@ -157,11 +183,17 @@ class Batcher:
         # Reserve up to half of the entry for clients: logged renewals alone could fill it.
         wanted = BATCH_COMMANDS_MAX if self._backlog.count or self._heavy.count else self._commands
         most = max(BATCH_COMMANDS_MAX // 2, BATCH_COMMANDS_MAX - wanted)
-        own, hooks = self._own[:most], self._hooks[:most]
+        own: list[Request] = []
+        for request in self._own:
+            if commands >= most:
+                break
+            own.append(request)
+            commands += 1 + hidden_names(request)
+        hooks = self._hooks[: len(own)]
         if own:
-            del self._own[:most], self._hooks[:most]
+            del self._own[: len(own)], self._hooks[: len(own)]
             groups.append(_own_group(own, hooks))
-            size, commands = len(groups[0].encoded), len(own)
+            size = len(groups[0].encoded)
         self._alone = 0 if self._arrived or self._backlog else self._alone + 1
         heavy = 0
         while self._takes_heavy and size < BATCH_SIZE_MAX // 2 and heavy < BATCH_COMMANDS_MAX:
@@ -169,11 +201,12 @@ class Batcher:
             size += len(group.encoded)
             heavy += group.work
             self._heavy_in_log += group.work
+            self._heavy_room -= group.sheddable
         commands += heavy
         fits = (
             size + self._size <= BATCH_SIZE_MAX and commands + self._commands <= BATCH_COMMANDS_MAX
         )
-        if fits and not self._backlog.count:
+        if fits and not self._backlog.count and self._light_room == inf:
             groups += self._take_all()
         else:
             self._take_shares(groups, size, commands)
@@ -199,10 +232,16 @@ class Batcher:
         for group in self._take_all():
             assert group.origin is not None
             backlog.add(group.origin, group, BATCH_SHARE, group.origin.tenant)
-        while backlog and size < BATCH_SIZE_MAX and commands < BATCH_COMMANDS_MAX:
+        while (
+            backlog
+            and size < BATCH_SIZE_MAX
+            and commands < BATCH_COMMANDS_MAX
+            and self._light_room > 0
+        ):
             group = self._take_share(backlog, groups)
             size += len(group.encoded)
             commands += group.work
+            self._light_room -= group.sheddable
 
     @staticmethod
     def _take_share(waiting: FairQueue[ClientConnection, Group], groups: list[Group]) -> Group:
@@ -219,6 +258,7 @@ class Batcher:
             for _ in range(len(waiting))
         ]
         self._heavy_in_log = 0
+        self.pace(None)
         groups += self._take_all()
         if self._own:
             groups.append(_own_group(self._own, self._hooks))

@@ -16,7 +16,7 @@ from raftlock.replica.admission.classify import ClassifiedFrame, bad_request, ov
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.leader.backups import Backups
-from raftlock.replica.leader.batcher import Batch, Batcher, Group
+from raftlock.replica.leader.batcher import BATCH_SHARE, Batch, Batcher, Group
 from raftlock.replica.leader.due_commands import DueCommands
 from raftlock.replica.leader.queries import (
     admin_refusal,
@@ -26,6 +26,7 @@ from raftlock.replica.leader.queries import (
 )
 from raftlock.replica.leader.read_index import Read, Reads, Renewal, RenewItem, Waiting
 from raftlock.replica.leader.routes import Routes
+from raftlock.replica.leader.weights import hidden_names, split
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.in_flight import can_affect_lease
 from raftlock.replica.leases.renewals import Renewals
@@ -141,15 +142,19 @@ class Leadership:
         if frame.logged:
             if self._counters is not None:
                 self._counters.request_arrived()
-            holds = () if frame.plain else self._hold_renewals(table, origin, frame, receipt_us)
-            self.batcher.add(
-                origin,
-                frame.logged,
-                frame.encode_logged(),
-                sheddable=frame.sheddable,
-                hooks=holds,
-                reservations=reservations,
-            )
+            parts = split(table, frame, BATCH_SHARE)
+            for part, names in parts:
+                self.batcher.add(
+                    origin,
+                    part.logged,
+                    part.encode_logged(),
+                    sheddable=part.sheddable,
+                    hidden_names=names,
+                    hooks=()
+                    if part.plain
+                    else self._hold_renewals(table, origin, part, receipt_us),
+                    reservations=reservations if part is parts[-1][0] else (),
+                )
             self.sheddable += frame.sheddable
             for session_id in frame.sessions:
                 self._touch(table, origin, session_id, receipt_us)
@@ -211,7 +216,9 @@ class Leadership:
 
     def take_batch(self, table: LockTable) -> Batch:
         """Return the next entry's commands, with the renewal counts of the leases they affect."""
-        return self.batcher.take(self.leases.renewals, partial(can_affect_lease, table))
+        return self.batcher.take(
+            self.leases.renewals, partial(can_affect_lease, table), partial(hidden_names, table)
+        )
 
     # Answering after a ReadIndex round
 
@@ -399,7 +406,8 @@ class Leadership:
         self.routes.clear()
         self.backups.end()
         self.leases.end()
-        self.sheddable = self.requests = self.pages = self.due.sweeps_in_flight = 0
+        self.due.end()
+        self.sheddable = self.requests = self.pages = 0
         self.serving = False
         self.serves_from = None
 

@@ -8,11 +8,7 @@ from collections.abc import Container
 from raftlock.locks import ClaimGrant, KeyLease, LockTable
 from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock.replica.leases.timers import TICK_US, Timers
-from raftlock_wire.limits import (
-    DUE_STEPS_PER_ENTRY_MAX,
-    EXPIRIES_PER_ENTRY_MAX,
-    STEPS_PER_COMMAND_MAX,
-)
+from raftlock_wire.limits import DUE_STEPS_PER_ENTRY_MAX, EXPIRIES_PER_ENTRY_MAX
 from raftlock_wire.requests import ExpireLock, ExpireSession
 
 type Expire = ExpireLock | ExpireSession
@@ -42,17 +38,15 @@ def expire_locks(
     it gets no Expire and comes due again shortly (L3).
     """
     expires: list[Expire] = []
-    room, steps = EXPIRIES_PER_ENTRY_MAX - used, used
-    # The resources whose queues are counted in `steps`. Further holders of one add little.
-    served: set[str] = set()
+    room = EXPIRIES_PER_ENTRY_MAX - used
     queues = table.queues.by_resource
     for due in locks.iter_due(now_us):
         taken, is_full = [], False
         for token, resource in due.items():
-            has_queue = resource in queues and resource not in served
-            if is_full := room <= 0 or (has_queue and steps >= DUE_STEPS_PER_ENTRY_MAX):
+            if is_full := room <= 0:
                 break
-            room -= 1
+            # A handover counts as one more. Apply itself bounds those that serve many waiters.
+            room -= 1 + (resource in queues)
             if token in renewing:
                 locks.arm(token, resource, now_us + TICK_US)
                 continue
@@ -61,18 +55,9 @@ def expire_locks(
                 expires.append(ExpireLock(0, resource, token, grant.rev))
                 if isinstance(grant, KeyLease):
                     room -= table.keys.key_count_of(grant.lease)
-                elif has_queue or isinstance(grant, ClaimGrant):
-                    names = [claim.resource for claim in grant.claims]
-                    room -= len(names) - 1
-                    steps += _handover_steps(table, set(names) - served)
-                    served.update(names)
+                elif isinstance(grant, ClaimGrant):
+                    room -= len(grant.claims) - 1
         locks.disarm_all(taken)
         if is_full:
             break
     return expires
-
-
-def _handover_steps(table: LockTable, resources: set[str]) -> int:
-    """Return the most work that serving these queues can be. An entry is applied in one turn."""
-    waiters = sum(map(table.queues.length, resources))
-    return min(STEPS_PER_COMMAND_MAX, 1 + waiters) if waiters else 0

@@ -266,9 +266,11 @@ def test_an_entry_ends_fewer_sessions_than_leases(monkeypatch: pytest.MonkeyPatc
     assert codes == [Op.EXPIRE_SESSION] * 2 + [Op.EXPIRE_LOCK] * 3
 
 
-def test_an_entry_carries_few_expiries_with_long_queues(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each may skip as many dead waiters, and every node applies the entry in one turn."""
-    monkeypatch.setattr(expiry, "DUE_STEPS_PER_ENTRY_MAX", 6)
+def test_an_expiry_with_a_handover_counts_twice_however_long_the_queue(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """If each waiter counted, a few busy locks would take an entry each, and delay all others."""
+    monkeypatch.setattr(expiry, "EXPIRIES_PER_ENTRY_MAX", 4)
     log = Log()
     session, waiter = log.open(ttl_ms=60_000), log.open(ttl_ms=60_000)
     for slot in range(4):
