@@ -98,8 +98,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Shard {{ $labels.shard }} has not joined its set, and grants no locks."
-          description: "A new set forms once every shard has a leader and can reach the others' peer ports. A recovered or empty shard of an existing set waits for raftlock shards replace."
+          summary: "Shard {{ $labels.shard }} has not joined its set or is unconfirmed, and grants no locks."
+          description: "A new set forms once every shard has a leader and can reach the others' peer ports. A recovered or empty shard of an existing set waits for raftlock shards replace. One whose nodes have all restarted waits for the other shards, or for raftlock shards confirm."
       - alert: RaftlockTwoSets
         expr: count(count by (set_id) (raftlock_shard_info{job="raftlock", set_id!=""})) > 1
         for: 1m

@@ -37,7 +37,7 @@ SECTIONS = {
         "status": ("commands.cluster.status:status", "Show the role and health of each node."),
         "members": ("commands.cluster.members:members_group", "List or change cluster members, or transfer leadership."),
         "settings": ("commands.cluster.settings:settings_group", "Show or change cluster-wide settings."),
-        "shards": ("commands.cluster.shards:shards_group", "List the shards, locate a name, or replace a lost shard."),
+        "shards": ("commands.cluster.shards:shards_group", "List the shards, locate a name, or replace or confirm a shard."),
         "plan": ("plan.command:plan", "Work out the shards, machines and monthly cost for a load."),
         "bench": ("commands.cluster.bench:bench", "Measure the throughput and latency of a running cluster."),
     },

@@ -411,6 +411,10 @@ class Queries(Routing):
                 return
         await ask(last)
 
+    async def confirm_shard(self, *, reason: str) -> None:
+        """Let a shard grant again after all its nodes have restarted. It must not have been replaced."""
+        await self._request(lambda i: (int(Op.CONFIRM_SHARD), i, reason))
+
     # Cluster settings
 
     async def settings(self) -> dict[str, int | str]:

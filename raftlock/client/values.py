@@ -311,6 +311,8 @@ class NodeStatus:
     """The number of shards."""
     set_id: str = ""
     """The ID of its set of shards. Empty if it is not sharded, or has not joined its set yet."""
+    unconfirmed: bool = False
+    """Whether its shard awaits confirmation after all its nodes restarted."""
 
 
 def node_status(values: dict[str, Any]) -> NodeStatus:

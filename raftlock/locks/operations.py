@@ -143,6 +143,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
                                since=RECOVERY_WAIT_SINCE),
     r.ReplaceShard:  Operation(ADMIN, P.MEMBERS, shards.replace_shard, "reason", since=SHARDS_SINCE),
+    r.ConfirmShard:  Operation(MEMBERS, P.MEMBERS),
     r.ReadBackup:    Operation(READ, P.BACKUP, sheddable=True),
 
     r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys,

@@ -68,6 +68,10 @@ STANDING = 22
 It travels as an event for connection 0, which never exists. Older builds drop that, whereas they
 would close the link on a code of its own.
 """
+CONFIRMED = 23
+"""[23, []]: the sender knows that its shard has not been replaced"""
+CONFIRMED_SINCE = 11
+"""Builds that support this state machine version understand CONFIRMED."""
 EXTENDED_SINCE = 7
 """Builds that support this state machine version understand PROBE, LOG_LOST and MEMORY.
 
@@ -125,6 +129,7 @@ _SHAPES: dict[int, Any] = {
     REFUSALS: tuple[int, Annotated[tuple[tuple[_N, _Refusals], ...], _MANY]],
     MEMORY: tuple[int, tuple[_N]],
     WATCHES_KEYS: tuple[int, tuple[()]],
+    CONFIRMED: tuple[int, tuple[()]],
 }
 _DECODERS = {
     array_header(len(get_args(shape))) + pack_own(code): Decoder(shape).decode
@@ -189,6 +194,11 @@ def encode_memory(size: int) -> bytes:
 def encode_watches_keys() -> bytes:
     """Encode a follower's request to be told of commits at once."""
     return pack_own((WATCHES_KEYS, ()))
+
+
+def encode_confirmed() -> bytes:
+    """Encode this node's word that its shard is confirmed."""
+    return pack_own((CONFIRMED, ()))
 
 
 def encode_standing(standing: Standing) -> bytes:

@@ -32,6 +32,7 @@ from raftlock.replica.audit.jobs import AuditJob
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.confirmation import Confirmation
 from raftlock.replica.disk.commit_notes import CommitNotes
 from raftlock.replica.disk.completions import Completions
 from raftlock.replica.disk.jobs import Job, NoteCommitJob, ReadChunkJob, StoreChunkJob, WriteJob
@@ -110,6 +111,9 @@ class Replica:
             peers=raft.peer_views,
         )
         self.versions = MemberVersions(node_id=config.node_id, version_max=max(table.versions))
+        self.confirmation = Confirmation(
+            config=config, raft=raft, versions=self.versions, effects=self._effects
+        )
         self.log_writer = LogWriter(self._effects)
         self.proposer = Proposer(
             raft=raft, leadership=self.leadership, log_writer=self.log_writer, counters=counters
@@ -133,6 +137,7 @@ class Replica:
         )
         self.members = Members(
             handover=self.handover,
+            confirmation=self.confirmation,
             node_id=config.node_id,
             incarnation=config.incarnation,
             cluster_id=config.cluster_id,
@@ -195,6 +200,7 @@ class Replica:
             watches=self.watches,
             key_watches=self.key_watches,
             placement=config.placement,
+            confirmation=self.confirmation,
             trace=config.trace,
         )
         self._peer_input: list[tuple[NodeId, Message | peer_messages.Forwarded | None]] = []
@@ -338,6 +344,7 @@ class Replica:
         """Register a new peer link, and the newest state machine version that the peer supports."""
         self.versions.said(peer, version_max)
         self._link_made = True
+        self.confirmation.link_made(peer)
         if self.config.memory_size and version_max >= peer_messages.EXTENDED_SINCE:
             self.log_writer.send(
                 PeerFrame(peer, peer_messages.encode_memory(self.config.memory_size)), 0
@@ -412,6 +419,12 @@ class Replica:
     def placement(self) -> Placement | None:
         """Return the cluster's place in its set of shards, or None if it is not sharded."""
         return placement_of(self.applier.table, self.config.placement)
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Return whether this shard is in a set, but may have been replaced (S4)."""
+        placement = self.placement
+        return placement is not None and placement.serves and not self.confirmation.is_given
 
     @property
     def serving(self) -> bool:
@@ -504,7 +517,7 @@ class Replica:
                 self._raise_version()
             self._limit_table(table)
         if self.leadership.member_requests:
-            self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
+            self.members.turn(table, stamp_us=stamp_us, wall_us=wall_us)
         self.proposer.propose(table, stamp_us=stamp_us, wall_us=wall_us)
 
     def _handled_until_us(self, stamp_us: int) -> int:
@@ -543,6 +556,8 @@ class Replica:
                     self.handover.standings.received(peer, message[1], now_us)
                 elif message[0] == peer_messages.WATCHES_KEYS:
                     self._prompt_commits.asked(peer, now_us)
+                elif message[0] == peer_messages.CONFIRMED:
+                    self.confirmation.give(f"node {peer}")
                 else:
                     self.admission.forwarded(peer, message)
             else:

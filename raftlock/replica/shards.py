@@ -11,17 +11,20 @@ from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.requests import (
     Acquire,
     AcquireClaims,
+    Attach,
     Describe,
     Get,
     KeyRequest,
     LeaseRequest,
     List,
+    OpenSession,
     ReadBackup,
+    Renew,
     Request,
     ShortenRecoveryWait,
     Watch,
 )
-from raftlock_wire.shards import ShardMap, ShardRoute, mixed_keys, shard_of
+from raftlock_wire.shards import UNCONFIRMED, ShardMap, ShardRoute, mixed_keys, shard_of
 
 NOT_JOINED = "shards"
 JOIN_RETRY_MS = 100
@@ -36,20 +39,34 @@ def placement_of(table: LockTable, configured: Placement | None) -> Placement | 
     return table.placement if table.initialised else configured
 
 
-def refusals_by_placement(requests: Sequence[Request], placement: Placement) -> list[Answer]:
+def refusals_by_placement(
+    requests: Sequence[Request], placement: Placement, table: LockTable, *, is_confirmed: bool
+) -> list[Answer]:
     """Return the answers to requests for names that this shard does not serve."""
     refused: dict[int, Answer] = {}
     serves = placement.serves
     for request in requests:
-        if serves:
+        if serves and is_confirmed:
             if refusal := _misplaced(request, placement):
                 refused[request.id] = refusal
-        elif isinstance(request, _ABOUT_THE_TABLE):
+        elif isinstance(request, _ABOUT_THE_TABLE) or (serves and _resumes(request, table)):
+            reason = UNCONFIRMED if serves else NOT_JOINED
             refused[request.id] = Overloaded(
-                id=request.id, retry_after_ms=JOIN_RETRY_MS, reason=NOT_JOINED
+                id=request.id, retry_after_ms=JOIN_RETRY_MS, reason=reason
             )
     # Requests are removed from their frame by id, so two that share one are both refused.
     return [refused[one.id] for one in requests if one.id in refused] if refused else []
+
+
+def _resumes(request: Request, table: LockTable) -> bool:
+    """Return whether a request takes up a lease or a session from before the restart (S4).
+
+    A replaced shard must not prolong one beyond its successor's wait. A session that cannot be
+    attached gets no keep-alive, and its waiters hear of no handover. New sessions hold nothing.
+    """
+    if isinstance(request, OpenSession):
+        return request.nonce in table.sessions.by_nonce
+    return isinstance(request, Renew | Attach)
 
 
 def _misplaced(request: Request, placement: Placement) -> BadRequest | None:

@@ -46,6 +46,10 @@ class ReplicaView(Protocol):
     def placement(self) -> Placement | None:
         """Return the cluster's place in its set of shards."""
 
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Return whether this shard is in a set, but may have been replaced."""
+
 
 class ReplicaStatus:
     """Reports the state of one replica."""
@@ -66,6 +70,7 @@ class ReplicaStatus:
             "full": self._full(),
             "draining": replica.handover.draining,
             "leader_preference": "" if preference == "neutral" else preference,
+            "unconfirmed": replica.is_unconfirmed,
             "refuses_ms": table.refuses_ms,
             "rolled_back": ",".join(map(str, sorted(raft.rolled_back))),
             "reload_failed": ",".join(self.reload_failed),

@@ -186,7 +186,7 @@ def _table(found: Found, replica: Replica) -> None:
     found["raftlock_recovery_wait_seconds"] = {_ONE: table.refuses_ms / 1_000}
     if (place := replica.placement) is not None:
         found["raftlock_shard_info"] = {(str(place.shard), str(place.count), place.set_id): 1}
-        found["raftlock_shard_joined"] = {_ONE: int(place.serves)}
+        found["raftlock_shard_joined"] = {_ONE: int(place.serves and not replica.is_unconfirmed)}
     found["raftlock_table_size_bytes"] = {_ONE: table.size}
     found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}
 

@@ -21,6 +21,7 @@ EVENTS = {
     "tls_expires": "A certificate in `file` expires within 14 days, or has expired. Logged daily.",
     "waiting": "The node has no cluster yet, or its shard has not joined a set. `detail` says what it waits for, and `remedy` what to do.",
     "bootstrapped": "This node created the cluster of its `peers`, one of which had a `new-cluster` file.",
+    "shard_confirmed": "This node's shard was not replaced, as confirmed `by` a member, a shard or an administrator.",
     "shards": "This node's shard belongs to the set `set_id` of these `clusters`. It is repeated when a shard is replaced or moves.",
     "peers_outdated": "The cluster has voters that are `unlisted` in `peers`. Add them before the next restart.",
     "elected": "This node won an election.",

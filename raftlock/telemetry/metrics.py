@@ -56,7 +56,7 @@ METRICS = (
     Metric("raftlock_table_size_bytes", _G, "Accounted size of the lock table, to which the limit applies."),
     Metric("raftlock_table_size_max_bytes", _G, "Size limit of the lock table; 0 if unlimited."),
     Metric("raftlock_shard_info", _G, "Always 1. Only the nodes of a set of shards have it.", ("shard", "count", "set_id")),
-    Metric("raftlock_shard_joined", _G, "1 once this node's shard has joined its set. Until then it grants nothing."),
+    Metric("raftlock_shard_joined", _G, "1 if this node's shard has joined its set and is confirmed. Otherwise it grants nothing."),
     Metric("raftlock_recovery_wait_seconds", _G, "Time until acquires are accepted again after `raftlock recover`."),
     # Requests
     Metric("raftlock_operations_total", _C, "Requests answered. A renewal counts once per lease.", ("operation", "status")),

@@ -44,11 +44,16 @@ class ShardSet:
         self.wait_until_joined()
 
     def wait_until_joined(self) -> None:
-        """Wait until every node has a leader and knows the set."""
+        """Wait until every node has a leader and knows that its shard is confirmed."""
 
         def has_joined(shard: Cluster, node_id: int) -> bool:
             status = shard.status(node_id)
-            return status is not None and status.healthy and bool(status.set_id)
+            return (
+                status is not None
+                and status.healthy
+                and status.set_id != ""
+                and not status.unconfirmed
+            )
 
         wait_until(lambda: all(has_joined(s, i) for s in self.shards for i in s.ids))
 

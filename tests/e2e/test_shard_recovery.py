@@ -99,7 +99,9 @@ class Service:
 
         def have_joined():
             found[:] = statuses()
-            return all(one and (one.set_id or self.count == 1) for one in found)
+            return all(
+                one and (one.set_id or self.count == 1) and not one.unconfirmed for one in found
+            )
 
         wait_until(have_joined)
         return [status.refuses_ms > 0 for status in found]

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from raftlock.admin.bootstrap import bootstrap
-from raftlock.client import Client
+from raftlock.client import Client, Unavailable
 from raftlock.client.net.connection import framed
 from raftlock.transport.blocking import connect, receive
 from raftlock_wire.codec import unpack
@@ -15,6 +15,7 @@ from raftlock_wire.shards import shard_map
 from raftlock_wire.status import Status
 from tests.e2e.node import wait_until
 from tests.e2e.shard_set import ShardSet
+from tests.e2e.test_cli_shards import command_line
 
 pytestmark = pytest.mark.e2e
 
@@ -43,7 +44,7 @@ class Caller:
 
 
 def called(cluster, node_id=1):
-    wait_until(lambda: (status := cluster.status(node_id)) and status.healthy)
+    wait_until(lambda: (one := cluster.status(node_id)) and one.healthy and not one.unconfirmed)
     return closing(Caller(cluster.endpoint(node_id)))
 
 
@@ -140,9 +141,74 @@ def test_an_empty_cluster_takes_a_shards_place_only_on_request_and_then_waits(sh
     lost.kill(1)
     shutil.rmtree(lost.folder / "node-1")
     shutil.move(lost.folder / "old", lost.folder / "node-1")
+    first.kill(1)
+    third.kill(1)
     lost.start(1)
+    wait_until(lambda: "raftlock shards confirm 1" in log_of(lost))
+    with closing(Caller(lost.endpoint(1))) as caller:
+        assert caller.acquire(name)[1::3] == (Status.OVERLOADED, "unconfirmed")
+    third.start(1)
     wait_until(lambda: lost.processes[1].poll() is not None)
     assert f"cluster {new_id} has replaced this one" in log_of(lost)
+
+
+@pytest.mark.slow
+def test_after_a_power_loss_a_set_needs_all_its_shards_or_an_administrator(shards):
+    shards.start_all()
+    first, second, third = shards.shards
+    raftlock, name = command_line(first.endpoint(1)), shards.name_on(0)
+
+    def power_loss(*returning):
+        for shard in shards.shards:
+            shard.kill(1)
+        for shard in returning:
+            shard.start(1)
+
+    power_loss(first, second, third)
+    shards.wait_until_joined()
+
+    power_loss(first, second)
+    wait_until(lambda: "raftlock shards confirm 0" in log_of(first))
+    with (
+        Client(first.endpoint(1), request_timeout=5) as client,
+        pytest.raises(Unavailable, match="shards confirm"),
+    ):
+        client.acquire(name)
+    status, (ready, why) = raftlock("status", "--shard", "0"), first.get(1, "/readyz")[:2]
+    assert (status.exit_code, ready) == (69, 503)
+    assert "shards confirm" in status.stderr
+    assert "shards confirm" in str(why)
+
+    assert raftlock("shards", "confirm", "0", "--reason", "shard 2 is away").exit_code == 0
+    with called(second) as caller:
+        assert caller.acquire(shards.name_on(1))[1] == Status.OK
+    wait_until(
+        lambda: (
+            "confirm-shard: shard 2 is away"
+            in raftlock("audit", "query", "--shard", "0", "--json").stdout
+        )
+    )
+
+
+@pytest.mark.slow
+def test_a_rolling_restart_needs_no_other_shard(tmp_path):
+    shards = ShardSet(tmp_path, count=2, nodes=3)
+    try:
+        shards.start_all()
+        rolled, other = shards.shards
+        other.stop_all()
+        for node_id in rolled.ids:
+            rolled.kill(node_id)
+            rolled.start(node_id)
+            wait_until(
+                lambda i=node_id: (
+                    (one := rolled.status(i)) and one.healthy and one.set_id and not one.unconfirmed
+                )
+            )
+        with Client(rolled.endpoints) as client:
+            assert client.acquire(shards.name_on(0), wait=60).token
+    finally:
+        shards.stop_all()
 
 
 def test_a_node_whose_settings_contradict_its_data_stops(shards):

@@ -22,6 +22,7 @@ NAME = "{b}:"
 def shard_node(path: Path, **options) -> LoneNode:
     node = LoneNode(path, shard=1, shard_peers=PEERS, **options)
     node.lead()
+    node.replica.confirmation.give("the test")
     return node
 
 

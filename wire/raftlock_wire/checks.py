@@ -264,6 +264,7 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "new_cluster_id": _text(1, limits.CLUSTER_ID_SIZE_MAX),
         "reason": _reason,
     },
+    Op.CONFIRM_SHARD: {"reason": _reason},
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 

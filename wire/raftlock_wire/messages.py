@@ -63,6 +63,8 @@ class Op(IntEnum):
     """A page of what a recovery needs."""
     REPLACE_SHARD = 60
     """Give the number of a lost shard to a new cluster."""
+    CONFIRM_SHARD = 61
+    """Tell a shard whose nodes have all restarted that it has not been replaced (S4)."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32

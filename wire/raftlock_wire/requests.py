@@ -371,6 +371,10 @@ class ReplaceShard(Request, tag=int(Op.REPLACE_SHARD)):
     reason: str
 
 
+class ConfirmShard(Request, tag=int(Op.CONFIRM_SHARD)):
+    reason: str
+
+
 class ReadBackup(Request, tag=int(Op.BACKUP)):
     cursor: str
     """Empty to begin a backup."""

@@ -7,6 +7,18 @@ from zlib import crc32
 WELCOME_POSITION = 8
 """Where the answer to a hello has the set. An unsharded cluster's answer ends before it."""
 
+UNCONFIRMED = "unconfirmed"
+"""The reason of OVERLOADED from a shard that may have been replaced (S4)."""
+WHY_UNCONFIRMED = (
+    "all nodes of the shard have restarted, and no other shard has confirmed that it was not replaced meanwhile. "
+    "Start the other shards, or see `raftlock shards confirm`"
+)
+
+
+def explained(reason: str) -> str:
+    """Return a reason of OVERLOADED for a message."""
+    return f"{reason}: {WHY_UNCONFIRMED}" if reason == UNCONFIRMED else reason
+
 
 def placement_key(name: str) -> str:
     """Return the text between a name's first `{` and the next `}`, or the whole name if that is empty."""

@@ -15,6 +15,7 @@ from raftlock.client.core.session import SessionView
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
 from raftlock_wire.limits import CLAIM_LIMIT_MAX, LIST_PAGE_MAX
 from raftlock_wire.messages import Event, GrantState, Op
+from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
 
 __all__ = ["Acquire", "AcquireResult", "by_strictness", "check_taken"]
@@ -218,7 +219,7 @@ class Acquire:
             self._refusal = status.name
             return False
         if status in _RETRY:
-            cause = f" ({answer[4]})" if overloaded else ""
+            cause = f" ({explained(answer[4])})" if overloaded else ""
             self._refusal = f"{status.name}{cause}"
             return False
         self._refusal = ""

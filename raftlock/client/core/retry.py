@@ -21,6 +21,7 @@ from raftlock.client.errors import (
     refusal,
 )
 from raftlock_wire.messages import Op
+from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
 
 type Request = tuple[Any, ...]
@@ -246,7 +247,7 @@ class Calls:
             ask.over_rate = error if isinstance(error, QuotaExceeded) else None
         if message[1] in (Status.OVERLOADED, Status.NO_QUORUM):
             ask.refused_attempts += 1
-            reason = message[4] if message[1] == Status.OVERLOADED else message[3]
+            reason = explained(message[4]) if message[1] == Status.OVERLOADED else message[3]
             ask.why = f"no node accepted the request in time: {Status(message[1]).name} ({reason})"
         if ask.over_rate is not None:
             ask.why = str(ask.over_rate)

@@ -257,6 +257,10 @@ class SyncQueries(ABC):
             )
         )
 
+    def confirm_shard(self, *, reason: str) -> None:
+        """Let a shard grant again after all its nodes have restarted. It must not have been replaced."""
+        self._ask(lambda client: client.confirm_shard(reason=reason))
+
     # Cluster settings
 
     def settings(self) -> dict[str, int | str]:

@@ -39,6 +39,7 @@ from raftlock_wire.codec import unpack_own
 from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.messages import TOKEN_EXPIRES_IN, Event, Op
 from raftlock_wire.own import pack_own
+from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
 
 type Array = tuple[Any, ...]
@@ -376,7 +377,9 @@ def _why_not_taken(reply: Reply) -> tuple[str, int]:
     """Return the reason, and the milliseconds to wait before a retry."""
     if reply.status is Status.OVERLOADED:
         answer = reply.read(Overloaded)
-        why = UPGRADING if answer.reason == "version" else f"overloaded ({answer.reason})"
+        why = (
+            UPGRADING if answer.reason == "version" else f"overloaded ({explained(answer.reason)})"
+        )
         return why, answer.retry_after_ms
     if reply.status is Status.NO_QUORUM:
         return reply.read(NoQuorum).why, 0

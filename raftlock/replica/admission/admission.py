@@ -37,6 +37,7 @@ from raftlock.replica.apply import Applier
 from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.audit.refusal_counts import RefusalCounts
+from raftlock.replica.confirmation import Confirmation
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
 from raftlock.replica.identify import Identifications
@@ -74,6 +75,7 @@ class Admission:
         watches: Watches,
         key_watches: KeyWatches,
         placement: Placement | None,
+        confirmation: Confirmation,
         trace: bool,
     ) -> None:
         """`status` answers NODE_STATUS. With `trace`, the route of each frame is logged."""
@@ -89,6 +91,7 @@ class Admission:
         self._watches = watches
         self._key_watches = key_watches
         self._configured = placement
+        self._confirmation = confirmation
         self._trace = trace
         self.inbox = Inbox()
         self.quotas = Enforcement(applier)
@@ -320,10 +323,12 @@ class Admission:
 
     def _own_names(self, origin: ClientConnection, frame: ClassifiedFrame) -> ClassifiedFrame:
         """Refuse the requests for names that this shard does not serve."""
-        placement = placement_of(self._applier.table, self._configured)
+        table, is_confirmed = self._applier.table, self._confirmation.is_given
+        placement = placement_of(table, self._configured)
         if placement is None:
             return frame
-        return self._without(origin, frame, refusals_by_placement(frame.requests, placement))
+        refused = refusals_by_placement(frame.requests, placement, table, is_confirmed=is_confirmed)
+        return self._without(origin, frame, refused)
 
     def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> int:
         """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM.

@@ -5,8 +5,10 @@ from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
 
+from raftlock.locks import LockTable
 from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft, Role
 from raftlock.replica.admission.classify import overloaded
+from raftlock.replica.confirmation import Confirmation
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
 from raftlock.replica.leader.handover import Handover
@@ -31,6 +33,7 @@ from raftlock_wire.membership import Member, Membership, decode_membership
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import (
     AddMember,
+    ConfirmShard,
     MemberChange,
     MemberRequest,
     PromoteMember,
@@ -145,17 +148,18 @@ def _with_majority(new: Membership, seen: Seen) -> Membership | Refusal:
 
 
 def _record(
-    read: Read, request: MemberRequest | TransferLeader, status: Status, why: str
+    read: Read, request: MemberRequest | TransferLeader | ConfirmShard, status: Status, why: str
 ) -> MemberChange:
     """Return the audit's record of who asked for a change, and how it was answered."""
     asked, reason = request.code, request.reason
-    if isinstance(request, TransferLeader):
-        # Every release must make the same row of a record, and older ones do not know this code.
-        asked, reason = int(Op.MEMBERS), f"transfer-leader: {reason}"
+    if not isinstance(request, MemberRequest):
+        # Every release must make the same row of a record, and older ones do not know these codes.
+        command = "transfer-leader" if isinstance(request, TransferLeader) else "confirm-shard"
+        asked, reason = int(Op.MEMBERS), f"{command}: {reason}"
     return MemberChange(
         id=0,
         asked=asked,
-        node_id=request.node_id,
+        node_id=0 if isinstance(request, ConfirmShard) else request.node_id,
         status=int(status),
         why=why,
         principal=read.origin.principal,
@@ -177,6 +181,7 @@ class Members:
         raft: Raft,
         leadership: Leadership,
         handover: Handover,
+        confirmation: Confirmation,
         effects: Effects,
         activity: Sequence[Period],
     ) -> None:
@@ -187,6 +192,7 @@ class Members:
         self._raft = raft
         self._leadership = leadership
         self._handover = handover
+        self._confirmation = confirmation
         self._effects = effects
         self._activity = activity
         self._pending: Read | None = None
@@ -195,7 +201,7 @@ class Members:
         self._told_behind: tuple[str, str, int, str] | None = None
         """The client and the learner of the last refusal, if its cause was that the learner lags."""
 
-    def turn(self, *, stamp_us: int, wall_us: int) -> None:
+    def turn(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Answer or propose the requests that a ReadIndex round has confirmed."""
         reads, self._leadership.member_requests = self._leadership.member_requests, []
         for read in reads:
@@ -203,6 +209,8 @@ class Members:
                 answer = self._change(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
             elif isinstance(read.request, TransferLeader):
                 answer = self._transfer(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
+            elif isinstance(read.request, ConfirmShard):
+                answer = self._confirm(table, read, read.request)
             else:
                 answer = self._listed(read.request.id)
             if answer is not None:
@@ -299,6 +307,16 @@ class Members:
         raft.propose(EntryKind.BATCH, data, stamp_us=stamp_us, wall_us=wall_us)
         handover.begin(target, "requested")
         return Successor(id=request.id, node_id=target)
+
+    def _confirm(self, table: LockTable, read: Read, request: ConfirmShard) -> Answer:
+        """Take an administrator's word that this shard has not been replaced (S4)."""
+        if table.placement is None or not table.placement.serves:
+            why = "this cluster is not in a set of shards"
+            return Refused(id=request.id, cause="no_set", why=why)
+        if not self._confirmation.is_given:
+            self._leadership.batcher.command(_record(read, request, Status.OK, ""))
+            self._confirmation.give("an administrator")
+        return Answer(id=request.id)
 
     def _note_refusal(self, read: Read, request: MemberRequest, refusal: Refusal) -> None:
         """Log a refusal, except the repeats of a client that polls for a learner to catch up."""

@@ -13,7 +13,7 @@ from raftlock.server.bootstrap.rule import Wait
 from raftlock.server.bootstrap.self_bootstrap import BootstrapHost
 from raftlock.server.bootstrap.wait_log import WaitLog
 from raftlock.server.net.asking import NoAnswer, conversation
-from raftlock.server.shards.rule import Report, decide, record_of, why_stop
+from raftlock.server.shards.rule import Confirm, Report, decide, record_of, why_stop
 from raftlock.storage import StorageError
 from raftlock.telemetry import logs
 from raftlock.transport.dialer import Dialer
@@ -36,7 +36,7 @@ class ShardExchange:
         self._dialer = Dialer()
         self._heard: dict[int, Report | str] = {}
         self._asking: dict[int, asyncio.Task[None]] = {}
-        self._asked: dict[int, tuple[Placement, float]] = {}
+        self._asked: dict[int, tuple[Report | None, float]] = {}
         """What each shard was last told, and when."""
         self._leaders: dict[int, str] = {}
         self._proposed: tuple[int, SetShards] | None = None
@@ -76,7 +76,8 @@ class ShardExchange:
     def _report(self) -> Report:
         replica = self._replica
         cluster = record_of(replica.config.cluster_id, replica.raft.committed_membership)
-        return Report(replica.serving and replica.table.initialised, replica.placement, cluster)
+        leads = replica.serving and replica.table.initialised
+        return Report(leads, replica.placement, cluster, replica.confirmation.is_given)
 
     def _step(self, placement: Placement) -> None:
         if placement.set_id and placement != self._logged:
@@ -87,24 +88,28 @@ class ShardExchange:
             self._heard.clear()
             self._asked.clear()
             return
-        self._ask_due(placement)
-        step = decide(self._report(), self._heard)
+        own = self._report()
+        self._ask_due(own, placement)
+        step = decide(own, self._heard)
         if isinstance(step, Wait):
             self._waits.report(step)
+        elif isinstance(step, Confirm):
+            self._replica.confirmation.give(step.by)
+            self._node.wake()
         elif step is not None and (proposal := (self._replica.raft.term, step)) != self._proposed:
             self._proposed = proposal
             self._replica.leadership.batcher.command(step)
             self._node.wake()
 
-    def _ask_due(self, placement: Placement) -> None:
+    def _ask_due(self, own: Report, placement: Placement) -> None:
         now_s = time.monotonic()
-        is_settled = placement.set_id or self._waits.is_logged
+        is_settled = (placement.set_id and own.is_confirmed) or self._waits.is_logged
         period_s = REFRESH_S * (placement.count - 1) if is_settled else STEP_S
         for number in range(placement.count):
             told, told_s = self._asked.get(number, (None, 0.0))
-            is_due = told != placement or now_s - told_s >= period_s
+            is_due = told != own or now_s - told_s >= period_s
             if is_due and number != placement.shard and number not in self._asking:
-                self._asked[number] = (placement, now_s)
+                self._asked[number] = (own, now_s)
                 self._asking[number] = asyncio.create_task(self._ask_shard(number, placement))
 
     async def _ask_shard(self, number: int, placement: Placement) -> None:

@@ -2,10 +2,13 @@
 
 Only shard 0 creates a set, and only from clusters that are in none. Every other cluster joins a set that lists its
 ID. So a cluster that has lost its data, and with it its ID, cannot take its old place without an administrator.
+
+A cluster whose nodes have all restarted may have been replaced meanwhile, and serves only once it is confirmed (S4).
 """
 
 import hashlib
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -24,6 +27,14 @@ class Report(Struct, array_like=True, frozen=True):
     placement: Placement | None
     cluster: Shard
     """Its own cluster's ID and present addresses."""
+    is_confirmed: bool = False
+    """An older release does not say."""
+
+
+class Confirm(NamedTuple):
+    """The cluster has not been replaced."""
+
+    by: str
 
 
 def record_of(cluster_id: str, membership: Membership) -> Shard:
@@ -33,8 +44,8 @@ def record_of(cluster_id: str, membership: Membership) -> Shard:
     return Shard(cluster_id, 0, 0, peers, tuple(member.client_address for member in listed))
 
 
-def decide(own: Report, heard: Mapping[int, Report | str]) -> SetShards | Wait | None:
-    """Return the next command, or why the cluster cannot join yet. `heard` has other leaders' reports, or why not."""
+def decide(own: Report, heard: Mapping[int, Report | str]) -> SetShards | Confirm | Wait | None:
+    """Return the next step, or why the cluster cannot serve yet. `heard` has other leaders' reports, or why not."""
     placement = own.placement
     assert placement is not None
     others = {
@@ -43,7 +54,10 @@ def decide(own: Report, heard: Mapping[int, Report | str]) -> SetShards | Wait |
         if isinstance(report, Report) and report.placement is not None
     }
     if placement.set_id:
-        return _update(own.cluster, placement, others)
+        update = _update(own.cluster, placement, others)
+        if update or own.is_confirmed or placement.is_replaced:
+            return update
+        return _confirmation(placement, heard)
     in_sets = {number: other for number, other in others.items() if other.set_id}
     for other in in_sets.values():
         is_alike = other.count == placement.count
@@ -81,6 +95,40 @@ def _update(cluster: Shard, known: Placement, others: Mapping[int, Placement]) -
     if newest.serves and current != listed:
         shards = newest.with_shard(known.shard, replace(current, revision=listed.revision + 1))
     return None if shards == known.shards else SetShards(0, known.set_id, shards)
+
+
+def _confirmation(own: Placement, heard: Mapping[int, Report | str]) -> Confirm | Wait:
+    """Ask for the word of one confirmed shard, or else of all.
+
+    A majority would not do: one shard alone logs a replacement, and all the others may be replaced ones.
+    """
+    missing = []
+    for number in range(own.count):
+        if number == own.shard:
+            continue
+        report = heard.get(number, "not asked yet")
+        if isinstance(report, str):
+            missing.append(f"shard {number}: {report}")
+        elif not _agrees(own, number, report):
+            missing.append(f"shard {number}: it does not list the same clusters")
+        elif report.is_confirmed:
+            return Confirm(f"shard {number}")
+    if not missing:
+        return Confirm("all shards")
+    return Wait(
+        "unconfirmed",
+        f"all nodes of this shard have restarted, and it may have been replaced meanwhile. {'; '.join(missing)}",
+        f"start the other shards. If this one was not replaced, you can run `raftlock shards confirm {own.shard} "
+        "--reason ...` instead",
+    )
+
+
+def _agrees(own: Placement, number: int, report: Report) -> bool:
+    """Return whether a report is from the leader of the listed cluster, and lists the same clusters."""
+    other, ids = report.placement, [shard.cluster_id for shard in own.shards]
+    if other is None or not report.leads or report.cluster.cluster_id != ids[number]:
+        return False
+    return [shard.cluster_id for shard in other.shards] == ids
 
 
 def _misconfigured(placement: Placement, heard: Mapping[int, Report | str]) -> Wait | None:

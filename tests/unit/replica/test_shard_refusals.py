@@ -1,7 +1,8 @@
-"""What a shard's nodes refuse (S2)."""
+"""What a shard's nodes refuse (S2 to S4)."""
 
 import pytest
 
+from raftlock.replica.peer_messages import CONFIRMED_SINCE, encode_confirmed
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Op
 from raftlock_wire.shards import shard_map
@@ -28,7 +29,7 @@ def requests(name):
     ]
 
 
-def shard_zero(*, joined, on_leader=True):
+def shard_zero(*, joined, on_leader=True, confirmed=True):
     """Return three nodes, a connection with a session, and the answer to its hello."""
     served = Served(3, shard=0)
     leader = served.until_served()
@@ -37,6 +38,8 @@ def shard_zero(*, joined, on_leader=True):
         served.command(
             (Op.SET_SHARDS, 0, "set", [(i, 0, 0, ("p:1",), ("c:1",)) for i in ids]), leader
         )
+        if confirmed:
+            served.replicas[leader].confirmation.give("the test")
     served.advance(200)
     connection = served.connect(leader if on_leader else leader % 3 + 1)
     hello = served.ask(connection, Op.HELLO, 1, 1, 1, None, None, "")
@@ -82,6 +85,74 @@ def test_no_name_is_served_before_the_shard_has_joined():
 
     assert answers == {(Status.OVERLOADED, "shards")}
     assert (shard_map(hello).set_id, len(shard_map(hello).routes)) == ("", 2)
+
+
+@pytest.mark.parametrize("on_leader", [True, False])
+def test_an_unconfirmed_shard_grants_and_prolongs_nothing_until_it_is_confirmed(on_leader):
+    served, connection, _ = shard_zero(joined=True, on_leader=on_leader, confirmed=False)
+    asked = [
+        *requests(OWN),
+        (Op.RENEW, 14, [(OWN, 1)]),
+        (Op.OPEN_SESSION, 15, bytes(16), 10_000),
+        (Op.ATTACH, 16, SESSION, bytes(16)),
+    ]
+
+    before = {served.ask(connection, *request)[1::3] for request in asked}
+    other = served.connect()
+    served.ask(other, Op.HELLO, 1, 1, 1, None, None, "")
+    assert served.ask(other, Op.KEEP_ALIVE, 2, SESSION)[1:4] == (
+        Status.BAD_REQUEST,
+        False,
+        "session",
+    )
+    assert served.ask(connection, Op.NODE_STATUS, 17)[3]["unconfirmed"]
+    assert served.ask(connection, Op.CONFIRM_SHARD, 18, "power loss")[1] == Status.OK
+    after = {served.ask(connection, *request)[1] for request in asked}
+
+    assert before == {(Status.OVERLOADED, "unconfirmed")}
+    assert after == {Status.OK, Status.HELD, Status.NOT_HELD}
+    assert not any(replica.is_unconfirmed for replica in served.replicas.values())
+
+
+def test_a_shard_cannot_be_confirmed_before_it_has_joined():
+    served, connection, _ = shard_zero(joined=False)
+
+    assert served.ask(connection, Op.CONFIRM_SHARD, 3, "why")[1:4] == (
+        Status.REFUSED,
+        True,
+        "no_set",
+    )
+
+
+@pytest.mark.parametrize(
+    ("peer_is_confirmed", "peer_version", "expected"),
+    [
+        (True, CONFIRMED_SINCE, True),
+        (False, CONFIRMED_SINCE, False),
+        (False, CONFIRMED_SINCE - 1, True),
+    ],
+)
+def test_a_restarted_node_is_confirmed_by_a_member_that_is_or_that_is_older(
+    peer_is_confirmed, peer_version, expected
+):
+    served, _, _ = shard_zero(joined=True, confirmed=False)
+    restarted, peer = served.replicas[1], served.replicas[2]
+    peer.confirmation.is_given = peer_is_confirmed
+
+    restarted.link_made(2, peer_version)
+    peer.link_made(1, CONFIRMED_SINCE)
+    served.settle()
+
+    assert restarted.is_unconfirmed is not expected
+
+
+def test_an_older_member_is_not_sent_a_message_that_would_close_its_link():
+    served, _, _ = shard_zero(joined=True, confirmed=False)
+    served.replicas[1].link_made(2, CONFIRMED_SINCE - 1)
+
+    effects = served.replicas[1].turn(served.now_us, 0)
+
+    assert [peer for peer, frame in effects.peer_frames if frame == encode_confirmed()] == [3]
 
 
 def test_a_leader_refuses_names_before_its_first_command_is_applied():

@@ -545,11 +545,14 @@ def _shards(r: Recorder) -> None:
     session, old, new = r.session(), f"{1:032x}", f"{2:032x}"
     hello("hello of a shard that has not joined its set")
     r.acquire("acquire on a shard that has not joined its set", (session, 0, 1), "b")
+    r.ask("confirm a shard that has not joined its set", Op.CONFIRM_SHARD, "power loss")
     shards = [
         (cluster_id, 0, 0, (f"192.0.2.1:{7411 + n}",), (f"192.0.2.1:{7401 + n}",))
         for n, cluster_id in enumerate((r.served.replicas[1].config.cluster_id, old))
     ]
     r.served.command((int(Op.SET_SHARDS), 0, f"{3:032x}", shards))
+    r.acquire("acquire on a shard that is not confirmed", (session, 0, 1), "b")
+    r.ask("confirm a shard", Op.CONFIRM_SHARD, "power loss")
     hello("hello of a shard")
     r.acquire("acquire of another shard's name", (session, 0, 1), "a")
     r.claim("acquire of different placement keys", 0, ("{c}:1", 1, 1), ("{g}:1", 1, 1))

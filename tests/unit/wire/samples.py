@@ -46,6 +46,7 @@ USUAL: dict[Op, Message] = {
     Op.TRANSFER_LEADER: (29, 29, 2, 1, "kernel update"),
     Op.IDENTIFY_NODE: (30, 30, "192.0.2.4:7411"),
     Op.BACKUP: (31, 31, ""),
+    Op.CONFIRM_SHARD: (61, 61, "power loss"),
     Op.REPLACE_SHARD: (60, 60, 1, f"{1:032x}", f"{2:032x}", "its disks are lost"),
 }
 

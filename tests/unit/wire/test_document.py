@@ -171,7 +171,9 @@ _MEANING: dict[str, Callable[[Any], bool]] = {
     "cluster_id": lambda v: len(v) == 32,
     "cause": lambda v: " " not in v,
     "goodbye": lambda v: " " not in v,
-    "reason": lambda v: v in ("queue", "restore", "table_size", "version", "shards", RATE),
+    "reason": lambda v: (
+        v in ("queue", "restore", "table_size", "version", "shards", "unconfirmed", RATE)
+    ),
     "field": lambda v: " " not in v,
     "problem": lambda v: " " in v,
     "why": lambda v: " " in v,

@@ -52,6 +52,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.WATCH: (27, 1, 1, True, "", None),
     Op.WATCH_ACK: (28, 1, 1, False),
     Op.BACKUP: (31, 1, ""),
+    Op.CONFIRM_SHARD: (61, 1, "power loss"),
     Op.REPLACE_SHARD: (60, 1, 0, "old", "new", "lost"),
 }
 BAD = [

@@ -1,4 +1,4 @@
-"""`raftlock shards`: lists a set's shards, locates a name, and replaces a lost shard."""
+"""`raftlock shards`: lists a set's shards, locates a name, and replaces or confirms a shard."""
 
 import asyncio
 import time
@@ -34,7 +34,7 @@ POLL_EVERY_S = 0.2
 @group_options
 @click.pass_context
 def shards_group(context: click.Context, /, as_json: bool, **_flags: str | None) -> None:
-    """List the shards, locate a name, or replace a lost shard.
+    """List the shards, locate a name, or replace or confirm a shard.
 
     Without a command, it lists the shards. An unsharded cluster is a set of one.
 
@@ -189,6 +189,37 @@ def shards_replace(
     now = run(main(), progress)
     text = f"shard {number} is now cluster {now.cluster_id} (generation {now.generation})"
     emit(as_json, {"status": "OK", **_to_json(now)}, text)
+
+
+@shards_group.command(name="confirm")
+@click.argument("number", type=Integer(0), metavar="N")
+@reason_option
+@json_option
+@endpoints_option
+def shards_confirm(number: int, reason: str, as_json: bool, endpoints: str, timeout: float) -> None:
+    """Let a restarted shard grant while other shards are down.
+
+    Use it only if shard N has not been replaced or recovered elsewhere: two clusters would grant the same locks.
+    It needs the `members` permission.
+
+    \b
+    Example:
+      raftlock shards confirm 0 --reason "power loss, shard 2 is still down"
+
+    \b
+    Exit codes:
+      0   the shard is confirmed
+      1   it is not in a set
+      69  it has no leader
+    """
+
+    async def main() -> None:
+        chosen(number, len((await _the_set(endpoints, timeout)).shards))
+        async with connect(endpoints, timeout) as client:
+            await client.shard(number).confirm_shard(reason=reason)
+
+    run(main(), asking(timeout))
+    emit(as_json, {"status": "OK", "shard": number}, f"shard {number} is confirmed")
 
 
 async def _the_set(endpoints: str, timeout_s: float, *, with_all_nodes: bool = False) -> Survey:

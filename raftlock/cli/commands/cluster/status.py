@@ -16,6 +16,7 @@ from raftlock.cli.shards.survey import TIMEOUT_S, Answers, Survey, statuses_in, 
 from raftlock.cli.times import shown
 from raftlock.client import NodeStatus
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
+from raftlock_wire.shards import WHY_UNCONFIRMED
 
 ROLLED_BACK = "has lost data"
 COLUMNS = ("node", "address", "role", "term", "commit", "applied", "health")
@@ -54,7 +55,7 @@ def status(shard: int | None, as_json: bool, endpoints: str, timeout: float) -> 
     Exit codes:
       0   the cluster can grant locks; on a set, every shard can
       69  it cannot: it is unreachable, has no leader, has a full disk or lock
-          table, is waiting after `raftlock recover`, or has not joined its set
+          table, is waiting after `raftlock recover`, or waits for other shards
     """
     asked = parse_endpoints(endpoints)
     surveying = survey(asked, timeout, lambda count: chosen(shard, count))
@@ -192,6 +193,8 @@ def _health(row: dict[str, Any], advice: str) -> str:
     if row["healthy"] and row["full"]:
         refuses = ", refusing new locks" if row["role"] == "leader" else ""
         return click.style(f"out of space ({row['full']}){refuses}", fg="yellow")
+    if row["healthy"] and row["unconfirmed"]:
+        return click.style("unconfirmed", fg="yellow")
     if row["healthy"] and row["refuses_ms"]:
         left_s = row["refuses_ms"] / 1_000
         return click.style(f"no new locks for another {left_s:.0f} s (restore)", fg="yellow")
@@ -223,6 +226,7 @@ def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
         "healthy",
         "full",
         "refuses_ms",
+        "unconfirmed",
         "cluster_id",
         "table_size",
         "table_size_max",
@@ -251,6 +255,8 @@ def why_nothing_is_granted(statuses: list[NodeStatus]) -> str:
     best = _best_informed(statuses)
     if best is None:
         return ""
+    if best.unconfirmed:
+        return f"no locks can be granted: {WHY_UNCONFIRMED}"
     if best.refuses_ms:
         return (
             f"no locks can be granted for another {best.refuses_ms / 1_000:.0f} s: the cluster was recovered and is "

@@ -30,6 +30,7 @@ from raftlock_wire.keys import (
     LeaseList,
     Problem,
 )
+from raftlock_wire.shards import UNCONFIRMED, WHY_UNCONFIRMED
 from raftlock_wire.status import Status
 
 _RECOVERING = "restore"
@@ -151,6 +152,8 @@ def error_of(refusal: Answer) -> RpcError:
             quota in quotas.NAMES
         ):
             return RpcError(Code.RESOURCE_EXHAUSTED, f"raftlock: {quotas.explain(quota, limit)}")
+        case Overloaded(reason=reason) if reason == UNCONFIRMED:
+            return RpcError(Code.UNAVAILABLE, f"raftlock: {WHY_UNCONFIRMED}")
         case Overloaded(reason=reason):
             return _SHORTAGES.get(reason, Failure.TOO_MANY_REQUESTS).error()
         case KeyRejected():
@@ -170,7 +173,7 @@ def is_transient(refusal: Answer) -> bool:
     """Return whether an attempt had no effect, for a reason that usually passes within moments."""
     match refusal:
         case Overloaded(reason=reason):
-            return reason in (QUEUE_FULL, OLD_VERSION, quotas.RATE)
+            return reason in (QUEUE_FULL, OLD_VERSION, UNCONFIRMED, quotas.RATE)
         case BadRequest(field=field):
             # During an upgrade, the leader may be older than this node.
             return field == "code"

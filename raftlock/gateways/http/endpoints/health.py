@@ -18,6 +18,7 @@ from raftlock.telemetry.exposition import Exposition
 from raftlock.version import package_version
 from raftlock_wire.answers import MemberInfo
 from raftlock_wire.membership import Member
+from raftlock_wire.shards import WHY_UNCONFIRMED
 
 CAUGHT_UP_US = 1_000_000
 """A node has caught up once it has applied everything that the leader had committed this long ago."""
@@ -68,6 +69,8 @@ class NodeHandlers:
             raise Problem(
                 "unavailable", "this shard has not joined its set: its leader's log says why"
             )
+        if replica.is_unconfirmed:
+            raise Problem("unavailable", WHY_UNCONFIRMED)
         if wait_ms := replica.table.refuses_ms:
             raise Problem(
                 "unavailable",

@@ -7,6 +7,7 @@ from raftlock.gateways.web.visit import Visit
 from raftlock.gateways.web.wording import duration
 from raftlock_wire.answers import MemberInfo
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
+from raftlock_wire.shards import WHY_UNCONFIRMED
 
 type Tone = Literal["good", "warn", "bad", "plain"]
 
@@ -101,6 +102,8 @@ def _role(name: str) -> str:
 def _notices(status: Mapping[str, Any], node: str) -> Iterator[tuple[Tone, str]]:
     if status.get("set_id") == "":
         yield "bad", "This shard has not joined its set. Its leader's log says what it waits for."
+    if status.get("unconfirmed"):
+        yield "bad", f"No locks are granted: {WHY_UNCONFIRMED}."
     if wait_ms := status.get("refuses_ms"):
         yield "bad", f"The cluster was recovered, and grants no locks for {duration(wait_ms)} more."
     share = status["table_size"] / status["table_size_max"] if status["table_size_max"] else 0

@@ -1,57 +1,15 @@
 """How sets form and change (S3): the rule's commands, applied to real tables."""
 
 import random
+from itertools import product
 
 import pytest
 
 from raftlock.locks import LockTable, Placement
-from raftlock.server.shards.rule import Report, decide, why_stop
+from raftlock.server.shards.rule import decide, why_stop
 from raftlock_wire.limits import TTL_MS_MAX
-from raftlock_wire.requests import ReplaceShard, SetShards, Shard, ShardGenesis
-
-COUNT = 3
-HOUR_US = 3_600_000_000
-
-
-class Member:
-    """A cluster whose log is its table. Each entry is an hour after the last."""
-
-    def __init__(self, name, number, *, count=COUNT, wait_ms=None):
-        self.name = self.address = name
-        self.table, self.heard = LockTable(), {}
-        self.apply(ShardGenesis(0, 1, 60_000, number, count))
-        if wait_ms is not None:
-            self.table.placement = Placement(number, count, wait_ms)
-
-    @property
-    def place(self):
-        return self.table.placement
-
-    def apply(self, command):
-        index = self.table.applied_index + 1
-        now_us = index * HOUR_US
-        return self.table.apply(index, now_us, now_us, [("", "", command)]).answers[0][0]
-
-    def report(self):
-        return Report(True, self.place, Shard(self.name, 0, 0, (self.address,), (self.address,)))
-
-    def step(self):
-        step = decide(self.report(), self.heard)
-        if isinstance(step, SetShards):
-            self.apply(step)
-        return step
-
-
-def settle(members):
-    for _ in range(4):
-        for member in members:
-            member.heard = {n: m.report() for n, m in enumerate(members) if m is not member}
-            member.step()
-    return members
-
-
-def formed():
-    return settle([Member(name, number) for number, name in enumerate("abc")])
+from raftlock_wire.requests import ReplaceShard, SetShards, Shard
+from tests.unit.server.shards.kit import COUNT, Member, formed, settle
 
 
 def test_new_clusters_form_one_set_without_a_wait():
@@ -92,22 +50,64 @@ def test_a_replacement_waits_from_the_time_that_it_joins(wait_ms, waits_ms):
     assert "cluster new has replaced" in why_stop(old.place, Placement(0, COUNT))
 
 
-def test_an_empty_cluster_beside_recovered_ones_waits_for_the_longest_lease():
-    members = [Member("a", 0, wait_ms=5_000), Member("b", 1), Member("c", 2, wait_ms=5_000)]
-    for member in members:
-        member.heard = {n: m.report() for n, m in enumerate(members) if m is not member}
-        member.step()
-
-    assert [m.table.refuses_ms for m in members] == [5_000, TTL_MS_MAX, 5_000]
+def mixes(count):
+    """Return each way for the clusters to be empty (None), or recovered with or without a wait."""
+    return product(*([None, 0, 5_000 + number] for number in range(count)))
 
 
-@pytest.mark.parametrize("wrong", [Placement(2, COUNT), Placement(1, 4), None])
-def test_no_set_forms_with_a_cluster_that_expects_another_place(wrong):
-    first, second, third = (Member(name, number) for number, name in enumerate("abc"))
-    second.table.placement = wrong
-    first.heard = {1: second.report(), 2: third.report()}
+@pytest.mark.parametrize("count", [2, 3, 4])
+def test_every_mix_of_recovered_and_empty_clusters_waits_for_its_predecessors(count):
+    rng = random.Random(count)
+    for waits in mixes(count):
+        members = [Member(f"c{n}", n, count=count, wait_ms=ms) for n, ms in enumerate(waits)]
+        joined = {}
+        while len(joined) < count:
+            member, other = rng.sample(members, 2)
+            member.heard[other.place.shard] = other.report()
+            knew_all = len(member.heard) == count - 1
+            is_first = not any(one.place.set_id for one in members)
+            member.step()
+            table = member.table
+            if member.place.serves and member not in joined:
+                assert not is_first or (member is members[0] and knew_all)
+                joined[member] = table.refuses_ms, table.token == table.wall_us
 
-    assert first.step().why == "misconfigured"
+        # If any cluster was recovered, the service is older than this set, and so is every name.
+        is_new = set(waits) == {None}
+        expected = [
+            (0, False) if is_new else (TTL_MS_MAX if ms is None else ms, True) for ms in waits
+        ]
+        assert [joined[member] for member in members] == expected, waits
+        assert len({member.place.set_id for member in members}) == 1
+
+
+@pytest.mark.parametrize("count", [2, 3, 4])
+def test_no_mix_of_new_clusters_forms_a_set_beside_a_shard_of_an_old_one(count):
+    for survivor, waits in product(range(count), mixes(count - 1)):
+        numbers = [number for number in range(count) if number != survivor]
+        new = [
+            Member(f"c{n}", n, count=count, wait_ms=ms)
+            for n, ms in zip(numbers, waits, strict=True)
+        ]
+
+        settle([*new, formed(count)[survivor]])
+
+        assert {(one.place.set_id, one.step().why) for one in new} == {("", "set_exists")}
+
+
+@pytest.mark.parametrize("count", [2, 3, 4])
+def test_no_set_forms_with_a_cluster_that_expects_another_place(count):
+    places = [None, *(Placement(shard, of) for of in range(2, 6) for shard in range(of))]
+    for number, place in product(range(1, count), places):
+        first, *others = (Member(f"c{n}", n, count=count) for n in range(count))
+        others[number - 1].table.placement = place
+        first.heard = {n: other.report() for n, other in enumerate(others, 1)}
+
+        step = first.step()
+
+        assert (
+            first.place.serves if place == Placement(number, count) else step.why == "misconfigured"
+        )
 
 
 @pytest.mark.parametrize(

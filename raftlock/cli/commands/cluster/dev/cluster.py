@@ -101,7 +101,8 @@ class DevCluster:
                 leaders = self._leaders(statuses)
                 so_far = sum(status.applied_index for status in statuses.values())
                 is_formed = (
-                    all(status.set_id for status in statuses.values()) or not layout.is_sharded
+                    all(one.set_id and not one.unconfirmed for one in statuses.values())
+                    or not layout.is_sharded
                 )
                 if is_formed and len(leaders) == layout.shard_count:
                     silent = await self._without_gateway()

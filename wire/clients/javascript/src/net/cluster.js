@@ -18,6 +18,9 @@ const MOVE_MS_MAX = 30_000;
 const DIALS_BEFORE_REFETCH = 3;
 const OTHER_SHARD = "other shard";
 const NOT_FORMED = "its set of shards has not formed yet; every shard must be running";
+const UNCONFIRMED =
+  "all its nodes have restarted, and no other shard has confirmed that it was not replaced meanwhile. " +
+  "Start the other shards, or see `raftlock shards confirm`";
 
 /**
  * @typedef {import("../wire/frames.js").Answer} Answer
@@ -152,7 +155,8 @@ export class Cluster {
    */
   why(last, known) {
     const unformed = this.route.clusterId === "" || last?.reason === "shards";
-    const why = unformed ? NOT_FORMED : (known ?? (this.trouble || "no response"));
+    const better = last?.reason === "unconfirmed" ? UNCONFIRMED : known;
+    const why = unformed ? NOT_FORMED : (better ?? (this.trouble || "no response"));
     return this.routes.isSharded ? `shard ${this.route.number}: ${why}` : why;
   }
 

@@ -42,6 +42,7 @@ export const Op = Object.freeze({
   IDENTIFY_NODE: 30,
   BACKUP: 31,
   REPLACE_SHARD: 60,
+  CONFIRM_SHARD: 61,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -220,6 +221,7 @@ const ANSWERS = {
   [Op.TRANSFER_LEADER]: { [OK]: ["node_id"], [REFUSED]: ["cause", "why"] },
   [Op.SHORTEN_RECOVERY_WAIT]: { [OK]: ["refuses_ms"], [REFUSED]: ["cause", "why"] },
   [Op.CHANGE_SETTING]: { [OK]: [], [REFUSED]: ["cause", "why"] },
+  [Op.CONFIRM_SHARD]: { [OK]: [], [REFUSED]: ["cause", "why"] },
   [Op.REPLACE_SHARD]: { [OK]: [], [REFUSED]: ["cause", "why"] },
   [Op.ACQUIRE_CLAIMS]: { ...ACQUIRED, [HELD]: [...ACQUIRED[HELD], "resource"] },
   [Op.CHANGE_METADATA]: {

@@ -289,6 +289,7 @@ const TABLES = {
     ["new_cluster_id", text(1, Limits.CLUSTER_ID_SIZE_MAX)],
     ["reason", reason],
   ],
+  [Op.CONFIRM_SHARD]: [["reason", reason]],
   [Op.ACQUIRE_CLAIMS]: [...KEY, ["claims", checkClaims], ...TERMS, ["holding", holding]],
   [Op.CHANGE_METADATA]: [
     ["resource", resource],
