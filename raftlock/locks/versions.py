@@ -36,6 +36,8 @@ BOTH_FORCINGS_SINCE = 11
 """A forcing that ends a grant is remembered beside the one that blocked its renewals."""
 KEY_SHARES_SINCE = 11
 """Keys and leases count towards their principal's share, and the key space's sizes are settings."""
+LARGE_REVISIONS_SINCE = 11
+"""The ring of key events keeps its newest revision, and does not count what events replace or delete."""
 
 
 class UnknownCommand(Exception):

@@ -252,7 +252,7 @@ class KeysWatched(Pushed, kw_only=True):
     code: int = int(Event.KEYS_WATCHED)
     watch: int
     events: Sequence[KeyEvent]
-    """Whole revisions, in order."""
+    """In order. Whole revisions, unless this or the previous event has a `next_skip`."""
     revision: int
     """No change of these keys is missing up to and including this revision."""
     next_start: int
@@ -262,3 +262,5 @@ class KeysWatched(Pushed, kw_only=True):
     """The oldest revision from which any watch can start."""
     wants_ack: bool
     """If set, no watch of this connection gets an event until it sends `AckKeyEvents`."""
+    next_skip: int = 0
+    """The `skip` of the watch that continues this one, if the last revision is too large for one event."""

@@ -456,6 +456,8 @@ class WatchKeys(KeyRequest, tag=int(Op.WATCH_KEYS)):
     start_revision: Int64
     """Inclusive. 0 means after this node's present revision."""
     prev_kv: bool
+    skip: Annotated[int, Meta(ge=0, le=limits.NUMBER_MAX)] = 0
+    """How many events of `start_revision` to pass over."""
 
 
 class CancelKeyWatch(KeyRequest, tag=int(Op.CANCEL_KEY_WATCH)):

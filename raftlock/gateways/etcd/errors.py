@@ -55,6 +55,15 @@ class Failure(Enum):
         Code.RESOURCE_EXHAUSTED,
         "raftlock: too many watches; cancel some, or watch a prefix instead of many keys",
     )
+    REVISION_TOO_LARGE = (
+        Code.RESOURCE_EXHAUSTED,
+        "raftlock: the events of one revision are too large; watch a narrower range, or without prev_kv",
+    )
+    TOO_LARGE_FOR_JSON = (
+        Code.RESOURCE_EXHAUSTED,
+        "raftlock: the events of one revision are too large for one JSON message; watch with fragment",
+    )
+    INVALID_FILTER = Code.INVALID_ARGUMENT, "raftlock: a watch has an unknown filter"
     RECOVERING = (
         Code.UNAVAILABLE,
         "raftlock: the cluster was recovered and accepts no writes until its old leases have expired; see `raftlock status`",

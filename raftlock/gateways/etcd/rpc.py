@@ -88,8 +88,8 @@ class Stream[Request: Message, Response: Message](Protocol):
         The client is held back by flow control while nobody reads.
         """
 
-    async def send(self, response: Response) -> None:
-        """Queue a response at once, in the order of the calls, then wait while the client is behind in reading."""
+    async def send(self, *responses: Response) -> None:
+        """Queue responses together, in the order of the calls, then wait while the client is behind in reading."""
 
 
 @dataclass(frozen=True, slots=True)

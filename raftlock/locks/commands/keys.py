@@ -58,6 +58,7 @@ def _commit(state: State, transaction: Transaction, size_before: int, applied: A
     state.token = space.revision = transaction.next_revision
     state.ledger.size += space.size - size_before
     space.ring.add(transaction.events)
+    space.ring.trim(state.version)
     applied.key_events += transaction.events
     for event in transaction.events:
         is_put = event.kv.version > 0

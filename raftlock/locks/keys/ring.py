@@ -3,6 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 
+from raftlock.locks.versions import LARGE_REVISIONS_SINCE
 from raftlock_wire import limits
 from raftlock_wire.keys import KeyEvent
 
@@ -15,9 +16,20 @@ def _revision(event: KeyEvent) -> int:
 
 
 def event_size(event: KeyEvent) -> int:
-    """Return an event's share of the ring."""
+    """Return the size of all that an event holds."""
     previous = len(event.previous.value) if event.previous else 0
     return EVENT_SIZE + len(event.kv.key) + len(event.kv.value) + previous
+
+
+def _added_size(event: KeyEvent) -> int:
+    """Return the size of what an event has added to the state.
+
+    What it replaces or deletes came with an earlier event of the ring, or was in the key space at
+    the floor. So the ring holds at most one key space more than twice its limit, and the end of a
+    lease, however large, does not push out events that watchers have had no time to fetch.
+    """
+    kv = event.kv
+    return EVENT_SIZE + len(kv.key) + len(kv.value) if kv.version else EVENT_SIZE
 
 
 class Ring:
@@ -29,7 +41,7 @@ class Ring:
         self._events: list[KeyEvent] = []
         self._first = 0
         """Those before it are forgotten. They are removed together, once they are a quarter."""
-        self._size = 0
+        self._size = self._added_size = 0
 
     def __len__(self) -> int:
         return len(self._events) - self._first
@@ -44,18 +56,27 @@ class Ring:
         return map(self._events.__getitem__, range(start, len(self._events)))
 
     def add(self, events: Iterable[KeyEvent]) -> None:
-        """Append events, and forget the oldest revisions that no longer fit."""
+        """Append events."""
         for event in events:
             self._events.append(event)
             self._size += event_size(event)
-        while self._size > limits.KEY_EVENTS_SIZE_MAX:
-            self.forget_before(_revision(self._events[self._first]) + 1)
+            self._added_size += _added_size(event)
+
+    def trim(self, version: int) -> None:
+        """Forget the oldest revisions that no longer fit, by the rule of a state machine version."""
+        is_old = version < LARGE_REVISIONS_SINCE
+        while (self._size if is_old else self._added_size) > limits.KEY_EVENTS_SIZE_MAX:
+            oldest = _revision(self._events[self._first])
+            if oldest == _revision(self._events[-1]) and not is_old:
+                return
+            self.forget_before(oldest + 1)
 
     def forget_before(self, revision: int) -> None:
         """Raise the floor to a revision."""
         self.floor, events = revision, self._events
         while self._first < len(events) and _revision(events[self._first]) < revision:
             self._size -= event_size(events[self._first])
+            self._added_size -= _added_size(events[self._first])
             self._first += 1
         if 4 * self._first > len(events):
             del events[: self._first]

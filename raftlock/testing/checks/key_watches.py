@@ -56,7 +56,7 @@ class KeyWatchChecks:
         self, address: str, request: Request, revision: int, table: LockTable, index: int
     ) -> None:
         """Record a watch that was answered with `revision`, and arrived when its node was at `index`."""
-        _, _, watch, key, range_end, start, prev_kv = request
+        _, _, watch, key, range_end, start, prev_kv, _ = request
         if revision not in [keys.revision for keys in self._states(index, table)]:
             raise Violation("stale reads", f"{address}: {request} was answered with {revision}")
         opened = _Watch(

@@ -19,6 +19,8 @@ BUSY: Answer = (Status.OVERLOADED, False, ANY, "queue")
 class KeyCommands(Granting, ABC):
     """Writes, compactions and leases. A command that cannot be carried out raises Refused."""
 
+    version: int
+
     def __init__(self, *, steps_max: int) -> None:
         super().__init__(steps_max=steps_max)
         self.expired: list[Timer] = []
@@ -45,7 +47,7 @@ class KeyCommands(Granting, ABC):
     def _commit(self, draft: Draft) -> None:
         self.token += bool(draft.changes)
         self.key_changes += draft.changes
-        self.state.keys = draft.keys.trimmed()
+        self.state.keys = draft.keys.trimmed(self.version)
 
     def _write_keys(self, operation: Any) -> Answer:
         if later := self._postponement():

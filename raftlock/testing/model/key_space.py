@@ -10,6 +10,7 @@ from msgspec import convert
 
 from raftlock.locks.keys.ring import EVENT_SIZE
 from raftlock.locks.keys.space import KEY_SIZE
+from raftlock.locks.versions import LARGE_REVISIONS_SINCE
 from raftlock.testing.model.records import Answer
 from raftlock_wire import keys as wire
 from raftlock_wire import limits
@@ -37,9 +38,10 @@ class Change(NamedTuple):
     pair: Pair
     previous: Pair | None
 
-    @property
-    def size(self) -> int:
+    def size(self, version: int) -> int:
         """Return what it takes of the ring."""
+        if version >= LARGE_REVISIONS_SINCE:
+            return EVENT_SIZE + (len(self.pair.key + self.pair.value) if self.pair.version else 0)
         before = self.previous.value if self.previous else b""
         return EVENT_SIZE + len(self.pair.key + self.pair.value + before)
 
@@ -122,10 +124,12 @@ class Keys(NamedTuple):
             )
         return keys
 
-    def trimmed(self) -> Keys:
+    def trimmed(self, version: int) -> Keys:
         """Return the key space without the oldest revisions that the ring has no room for."""
         keys = self
-        while sum(change.size for change in keys.ring) > limits.KEY_EVENTS_SIZE_MAX:
+        while sum(change.size(version) for change in keys.ring) > limits.KEY_EVENTS_SIZE_MAX:
+            if version >= LARGE_REVISIONS_SINCE and keys.ring[0].pair.mod == keys.revision:
+                break
             keys = keys.compacted(keys.ring[0].pair.mod + 1)
         return keys
 

@@ -89,8 +89,9 @@ class _Messages[Request: Message]:
         self._stream.hold(-end)
         return request
 
-    async def send(self, response: Message) -> None:
-        self._stream.send(_HEADERS, _encode(response))
+    async def send(self, *responses: Message) -> None:
+        for response in responses:
+            self._stream.send(_HEADERS, _encode(response))
         await self._stream.drain()
 
 

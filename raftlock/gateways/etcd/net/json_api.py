@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl
 from google.protobuf.message import Message
 from msgspec.json import encode
 
+from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import json_codec, limits
 from raftlock.gateways.etcd.net.exchange import Exchange, shown, unimplemented
 from raftlock.gateways.etcd.rpc import Code, Page, RpcError, Services, Streaming, Unary
@@ -170,9 +171,17 @@ class _Messages[Request: Message]:
         self._exchange.hold(-len(text))
         return json_codec.decode(self._request_type, text)
 
-    async def send(self, response: Message) -> None:
-        # The lock keeps a small response from overtaking a large one that is still being converted.
-        async with self._sending:
-            text = await _text_of(response, self._exchange)
-            # etcd3gw parses each chunk as one message.
-            await self._exchange.send_chunk(JSON, b'{"result":%b}\n' % text)
+    async def send(self, *responses: Message) -> None:
+        sizes = [response.ByteSize() for response in responses]
+        if max(sizes) > limits.JSON_RESPONSE_SIZE_MAX:
+            raise Failure.TOO_LARGE_FOR_JSON.error()
+        self._exchange.hold(sum(sizes[1:]))
+        try:
+            # The lock keeps a small response from overtaking a large one that is still being converted.
+            async with self._sending:
+                for response in responses:
+                    text = await _text_of(response, self._exchange)
+                    # etcd3gw parses each chunk as one message.
+                    await self._exchange.send_chunk(JSON, b'{"result":%b}\n' % text)
+        finally:
+            self._exchange.hold(-sum(sizes[1:]))

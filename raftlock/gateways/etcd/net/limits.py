@@ -27,6 +27,8 @@ REQUEST_SIZE_MAX = 3 << 19
 """One protobuf message: etcd's default of 1.5 MiB."""
 JSON_REQUEST_SIZE_MAX = 2 << 20
 """The same in base64."""
+JSON_RESPONSE_SIZE_MAX = 12 << 20
+"""One message of a stream, as protobuf. Converting a larger one would take most of MEMORY_SIZE_MAX."""
 JSON_MARKS_MAX = 16_384
 """Brackets, quotes, commas and escapes in one request: twice those of a full Txn. Parsing time grows with them."""
 JSON_DEPTH_MAX = 64

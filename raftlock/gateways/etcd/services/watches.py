@@ -12,12 +12,15 @@ from raftlock.gateways.etcd.services.operations import check
 from raftlock.gateways.etcd.services.responses import Headers, fill_kv
 from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
 from raftlock.gateways.etcd.upstream.watch import KeyWatch
+from raftlock.replica.watches.keys.watcher import encoded_size
 from raftlock_wire import limits
 from raftlock_wire.keys import NO_END, KeyEvent, KeysWatched
 
 WATCHES_PER_STREAM_MAX = 4_096
 HELD_SIZE_MAX = 256 << 10
 """Bytes of events that wait while a client is behind in reading. Further ones are fetched again later."""
+FRAGMENT_SIZE = 3 << 19
+"""A watch with `fragment` gets no larger response, unless that has a single event. gRPC clients take 4 MiB by default."""
 COMPACTED_KEPT_MAX = 64
 """Compacted watches whose cancel request is still answered, as etcd does."""
 PROGRESS_NOTIFY_S = 600.0
@@ -67,6 +70,7 @@ class _Watch:
         self.source = source
         self.wants_puts = pb.WatchCreateRequest.NOPUT not in request.filters
         self.wants_deletes = pb.WatchCreateRequest.NODELETE not in request.filters
+        self.wants_fragments = request.fragment
         self.position = 0
         """Every event up to this revision has been sent."""
         self.moved = asyncio.Event()
@@ -147,6 +151,8 @@ class _Watches:
             return await self._refuse(DUPLICATE_ID)
         try:
             check(key, range_end)
+            if not set(request.filters) <= set(pb.WatchCreateRequest.FilterType.values()):
+                raise Failure.INVALID_FILTER.error()
             # This node may not yet have applied a write that the client has seen succeed.
             start = start or await self._present_revision() + 1
             watch, revision = await self._open(request, key, start)
@@ -262,40 +268,59 @@ class _Watches:
         try:
             async with self._sending:
                 watched = watched or (await watch.source.next()).watched
-                response, watched = self._response(watch, watched), None
-                if response is not None:
-                    await self._stream.send(response)
+                responses, watched = self._responses(watch, watched), None
+                if responses:
+                    # Together, since Go's client forgets earlier fragments if anything comes between.
+                    await self._stream.send(*responses)
         finally:
             self._held_size -= size
 
-    def _response(self, watch: _Watch, watched: KeysWatched) -> pb.WatchResponse | None:
+    def _responses(self, watch: _Watch, watched: KeysWatched) -> list[pb.WatchResponse]:
         """Return what to send for a batch, if anything, and count it as sent."""
         if watched.end is not None:
             self._remove(watch)
             self._compacted.append(watch.id)
-            return pb.WatchResponse(
-                header=self._headers.at(0),
-                watch_id=watch.id,
-                canceled=True,
-                compact_revision=watched.floor,
-            )
+            response = pb.WatchResponse(header=self._headers.at(0), watch_id=watch.id)
+            response.canceled, response.compact_revision = True, watched.floor
+            return [response]
         watch.position = max(watch.position, watched.revision)
         watch.moved.set()
         events = watch.wanted(watched.events)
         if not (events or watch.is_quiet):
-            return None
+            return []
         watch.notified()
-        response = pb.WatchResponse(header=self._headers.at(watch.position), watch_id=watch.id)
-        for event in events:
-            message = response.events.add()
-            fill_kv(message.kv, event.kv)
-            if not event.kv.version:
-                message.type = pb.Event.DELETE
-            if event.previous is not None:
-                fill_kv(message.prev_kv, event.previous)
         if events:
             self._last_event = max(self._last_event, events[-1].kv.mod_revision)
-        return response
+        header = self._headers.at(watch.position)
+        parts = _fragments(events) if watch.wants_fragments else [events]
+        return [_response(header, watch.id, part, fragment=part is not parts[-1]) for part in parts]
+
+
+def _fragments(events: Sequence[KeyEvent]) -> list[list[KeyEvent]]:
+    parts: list[list[KeyEvent]] = [[]]
+    room = FRAGMENT_SIZE
+    for event in events:
+        size = encoded_size(event)
+        if size > room and parts[-1]:
+            parts.append([])
+            room = FRAGMENT_SIZE
+        parts[-1].append(event)
+        room -= size
+    return parts
+
+
+def _response(
+    header: pb.ResponseHeader, watch_id: int, events: Sequence[KeyEvent], *, fragment: bool
+) -> pb.WatchResponse:
+    response = pb.WatchResponse(header=header, watch_id=watch_id, fragment=fragment)
+    for event in events:
+        message = response.events.add()
+        fill_kv(message.kv, event.kv)
+        if not event.kv.version:
+            message.type = pb.Event.DELETE
+        if event.previous is not None:
+            fill_kv(message.prev_kv, event.previous)
+    return response
 
 
 def _reason(error: RpcError) -> str:

@@ -44,6 +44,8 @@ class Upstream:
     def __init__(self, dial: Dial, *, has_access_rules: bool) -> None:
         self.view = ClusterView()
         self.pool = Pool(dial, self.view, has_access_rules=has_access_rules)
+        self.joining = asyncio.Lock()
+        """Held by the one watch that may collect the parts of a large revision."""
         self._now_s = asyncio.get_running_loop().time
 
     async def ask[A: Answer](

@@ -3,13 +3,18 @@
 import asyncio
 from typing import Self
 
+from msgspec.structs import replace
+
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.rpc import Call
 from raftlock.gateways.etcd.upstream.client import Attempts, Retry, Upstream
 from raftlock.gateways.etcd.upstream.connection import Batch, Connection
-from raftlock_wire.keys import KeysAnswer, KeyWatchEnd
+from raftlock_wire.keys import KeyEvent, KeysAnswer, KeyWatchEnd
 from raftlock_wire.requests import CancelKeyWatch, FlushKeyWatch, WatchKeys
 from raftlock_wire.status import Status
+
+REVISION_SIZE_MAX = 96 << 20
+"""Of one watch's events. With more, its client's connection would be closed for the memory that it holds."""
 
 
 class KeyWatch:
@@ -58,10 +63,32 @@ class KeyWatch:
             await attempts.pause_after(answer)
 
     async def next(self) -> Batch:
-        """Wait for the next events. There are none after a flush, or if the watch is compacted.
+        """Wait for the next whole revisions. There are none after a flush, or if the watch is compacted.
 
         Raise RpcError. Without a leader it waits, unless the call requires one.
         """
+        batch = await self._next_part()
+        if not batch.watched.next_skip:
+            return batch
+        # Thousands of watches may want this revision, so they hold none of it while they wait.
+        self.rewind(batch.watched.events[0].kv.mod_revision)
+        del batch
+        async with self._upstream.joining:
+            return await self._join_parts()
+
+    async def _join_parts(self) -> Batch:
+        events: list[KeyEvent] = []
+        size = 0
+        while (part := await self._next_part()).watched.end is None:
+            events += part.watched.events
+            size += part.size
+            if size > REVISION_SIZE_MAX:
+                raise Failure.REVISION_TOO_LARGE.error()
+            if not part.watched.next_skip:
+                return Batch(replace(part.watched, events=events), size)
+        return part
+
+    async def _next_part(self) -> Batch:
         while True:
             if self._open is None:
                 await self.open()
@@ -72,7 +99,7 @@ class KeyWatch:
                 continue
             watched, view = batch.watched, self._upstream.view
             view.revision = max(view.revision, watched.revision)
-            self._request.start_revision = watched.next_start
+            self._request.start_revision, self._request.skip = watched.next_start, watched.next_skip
             if watched.end is KeyWatchEnd.FORBIDDEN:
                 raise Failure.PERMISSION_DENIED.error()
             if watched.end is not KeyWatchEnd.CUT_OFF:
@@ -83,7 +110,7 @@ class KeyWatch:
 
     def rewind(self, revision: int) -> None:
         """Make `next` start again from a revision that it has just returned."""
-        self._request.start_revision = revision
+        self._request.start_revision, self._request.skip = revision, 0
 
     def flush(self) -> None:
         """Make `next` return even if nothing has changed, which tells how far the watch has got."""

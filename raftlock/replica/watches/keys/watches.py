@@ -252,6 +252,7 @@ class KeyWatches:
             end=end,
             floor=self._applier.table.keys.ring.floor,
             wants_ack=subscriber.owes_ack and not owed_ack,
+            next_skip=watcher.skip,
         )
         self._outbox.event(subscriber.origin, event)
         self._close(watcher)

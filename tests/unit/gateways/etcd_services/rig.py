@@ -216,8 +216,9 @@ class Client:
         while (request := await self._requests.get()) is not None:
             yield request
 
-    async def send(self, response):
-        self.responses.put_nowait(response)
+    async def send(self, *responses):
+        for response in responses:
+            self.responses.put_nowait(response)
         await self.reading.wait()
 
     async def next(self):

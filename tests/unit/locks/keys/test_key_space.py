@@ -214,6 +214,20 @@ def test_the_ring_forgets_whole_revisions(log, monkeypatch):
     assert (ring.floor, [event.kv.key for event in ring.since(0)]) == (FIRST + 1, [b"c", b"d"])
 
 
+@pytest.mark.parametrize(("version", "kept"), [(10, [0, 0, 1]), (11, [1, 2, 3])])
+def test_the_ring_keeps_large_revisions_from_version_11_on(monkeypatch, version, kept):
+    monkeypatch.setattr(limits, "KEY_EVENTS_SIZE_MAX", 1_000)
+    log, found = Log(version=version), []
+    write(log, Put(b"a", bytes(2_000)))
+    found.append(len(reloaded(log.table).keys.ring))
+    write(log, Put(b"b"))
+    write(log, Delete(b"a"))
+    found.append(len(reloaded(log.table).keys.ring))
+    write(log, Put(b"c"))
+
+    assert [*found, len(log.table.keys.ring)] == kept
+
+
 def test_a_compaction_raises_the_floor_once(log):
     for key in (b"a", b"b"):
         write(log, Put(key))

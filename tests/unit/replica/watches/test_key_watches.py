@@ -171,14 +171,14 @@ def test_an_idle_watch_never_falls_behind_the_floor(writer, reader):
     assert (event.watch, changes(event)) == (woken, [(b"a", revision)])
 
 
-def test_a_revision_too_large_for_the_ring_ends_only_its_own_watches(writer, monkeypatch):
+def test_a_revision_too_large_for_the_ring_reaches_its_watches(writer, monkeypatch):
     monkeypatch.setattr(limits, "KEY_EVENTS_SIZE_MAX", 1_000)
     own, _ = writer.watch(b"a", b"b"), writer.watch(b"b", b"c")
-    writer.put(b"a", bytes(2_000))
+    large = writer.put(b"a", bytes(2_000))
     event = writer.event()
     revision = writer.put(b"b")
 
-    assert (event.watch, event.end) == (own, "compacted")
+    assert (event.watch, event.end, changes(event)) == (own, None, [(b"a", large)])
     assert changes(writer.event()) == [(b"b", revision)]
 
 
