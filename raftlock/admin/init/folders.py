@@ -14,6 +14,7 @@ from raftlock.admin.init.files import Files, create_folders, replace_files
 from raftlock.admin.init.plan import InitError, Node, Plan
 from raftlock.admin.init.texts import ADMIN
 from raftlock.server.config.access_file import new_key, read_access
+from raftlock.server.config.addresses import split_advertised
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.toml_file import read_file
 
@@ -87,6 +88,23 @@ class Folders:
         self.plan = plan
         create_folders(self.out, {plan.folder_of(node): self._node_files(node) for node in new})
         replace_files(self.out / ADMIN, self._plan_files())
+
+    def read_etcd_ports(self) -> None:
+        """Bring the plan up to date with the nodes' folders that are still here, which may have been edited."""
+        nodes = list(self.plan.nodes)
+        for index, node in enumerate(nodes):
+            config = self.out / self.plan.folder_of(node) / CONFIG
+            if not config.exists():
+                continue
+            try:
+                address = read_file(config).get("etcd_address")
+                port = split_advertised(str(address))[1] if address else 0
+            except ConfigError as error:
+                raise InitError(error.problem) from error
+            except ValueError as error:
+                raise InitError(f"{config}: etcd_address {error}") from error
+            nodes[index] = msgspec.structs.replace(node, etcd_port=port)
+        self.plan = msgspec.structs.replace(self.plan, nodes=tuple(nodes))
 
     def add_client(self, name: str) -> None:
         """Write a folder with a client certificate."""

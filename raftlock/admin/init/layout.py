@@ -71,6 +71,20 @@ def with_more_nodes(plan: Plan, text: str, shard: int) -> tuple[Plan, list[Node]
     return _checked(plan, nodes), new
 
 
+def with_etcd(plan: Plan, served: Sequence[Node], port: int) -> Plan:
+    """Return the plan in which these nodes serve etcd's API, each on its host's first free port from `port` on.
+
+    Only shard 0 has etcd's keys. Raise ValueError.
+    """
+    nodes = list(plan.nodes)
+    for index, node in enumerate(nodes):
+        if node in served and node.shard == 0:
+            taken = {used for other in nodes if node.shares_host(other) for used in other.ports}
+            free = next(one for one in count(port) if one not in taken)
+            nodes[index] = structs.replace(node, etcd_port=free)
+    return _checked(plan, nodes)
+
+
 def _choose(entries: Sequence[_Entry], uses: Counter[int], replicas: int) -> list[int]:
     """Return the indexes of one shard's entries: on different hosts if possible, and the least used."""
     chosen: set[int] = set()

@@ -36,15 +36,18 @@ class Node(Struct, frozen=True, forbid_unknown_fields=True):
     shard: int = 0
     leads: bool = False
     """Whether it is its shard's preferred leader."""
+    etcd_port: int = 0
+    """0 if it does not serve etcd's API."""
 
     @property
-    def ports(self) -> tuple[int, int, int]:
-        """Return the client, peer and HTTP ports."""
-        return self.port, self.port + PEER_OFFSET, self.port + HTTP_OFFSET
+    def ports(self) -> tuple[int, ...]:
+        """Return the client, peer and HTTP ports, and etcd's if it has one."""
+        own = self.port, self.port + PEER_OFFSET, self.port + HTTP_OFFSET
+        return (*own, self.etcd_port) if self.etcd_port else own
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Return the client, peer and HTTP addresses."""
+        """Return the address of each of `ports`."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return tuple(f"{host}:{port}" for port in self.ports)
 
@@ -150,6 +153,8 @@ def _check_node(node: Node) -> None:
         raise ValueError(f"a node ID must be a number from 1 to {NODE_ID_MAX}, not {node.id}")
     if not 1 <= node.port <= (port_max := PORT_MAX - HTTP_OFFSET):
         raise ValueError(f"the port of node {node.id} must be from 1 to {port_max}")
+    if not 0 <= node.etcd_port <= PORT_MAX or node.etcd_port in node.ports[:3]:
+        raise ValueError(f"node {node.id} cannot use port {node.etcd_port} for etcd's API")
     if parse_host(node.host) != node.host:
         raise ValueError(f"write {node.host!r} as {parse_host(node.host)}")
 

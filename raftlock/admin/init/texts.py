@@ -18,7 +18,8 @@ def _toml(value: object) -> str:
 
 def node_config(plan: Plan, node: Node) -> str:
     """Return a node's raftlock.toml."""
-    client, peer, http = node.addresses
+    client, peer, http, *etcd = node.addresses
+    gateway = f'etcd_address = "{etcd[0]}"\n' if etcd else ""
     listen = ""
     # On its own machine a name often resolves to a loopback address, where nobody else could connect.
     if ip_of(node.host) is None and not is_loopback(node.host):
@@ -34,7 +35,7 @@ data_dir = {_toml(plan.data_dir_of(node))}
 client_address = "{client}"
 peer_address = "{peer}"
 http_address = "{http}"
-{listen}
+{gateway}{listen}
 # These nodes form the cluster if all are empty, and one has the file new-cluster in its data directory.
 peers = """
 {peers}"""
@@ -82,6 +83,8 @@ def plan_file(plan: Plan) -> str:
     """Return the plan as TOML."""
     lines = ["# What `raftlock init` needs for --renew and --add. Nodes do not read this file."]
     left_out = {"nodes"} if plan.is_sharded else {"nodes", "shards", "shard", "leads"}
+    if not any(node.etcd_port for node in plan.nodes):
+        left_out.add("etcd_port")
 
     def fields(struct: Plan | Node) -> list[str]:
         names = (name for name in struct.__struct_fields__ if name not in left_out)

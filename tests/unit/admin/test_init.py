@@ -80,6 +80,9 @@ def test_hosts_as_people_type_them_give_valid_configurations(tmp_path, nodes, pe
         (("--nodes", "a", "--data-dir", "."), "nothing but the node's data"),
         (("--nodes", "a", "--extra-names", "lb:443"), "not a host name"),
         (("--nodes", "a", "--days", "4000"), "at most 3650"),
+        (("--nodes", "a,a", "--etcd", "65535"), "cannot use port 65536"),
+        (("--renew", "--etcd"), "only to --nodes and --add"),
+        (("--add", "a", "--shard", "1", "--etcd"), "only to shard 0"),
         (("--renew", "--mtls"), "only to a new cluster"),
         (("--renew", "--shards", "2"), "back up and recover"),
         (("--nodes", "a", "--shard", "2"), "use --shards"),
@@ -127,6 +130,35 @@ def test_a_new_cluster_file_outside_the_folder_is_left_to_the_operator(tmp_path,
 
     assert f"{data_dir}/shard1/new-cluster  on a" in result.output
     assert not list(tmp_path.rglob("new-cluster"))
+
+
+def etcd_addresses(out):
+    return [config(file)["etcd_address"] for file in sorted(out.glob("*/raftlock.toml"))]
+
+
+def test_new_and_replaced_nodes_serve_etcd_like_the_first_ones(tmp_path):
+    assert "HTTP 7422, etcd 2380)" in init(tmp_path, "--etcd", "--nodes", "a,a,b").output
+    assert etcd_addresses(tmp_path) == ["a:2379", "a:2380", "b:2379"]
+    for folder in tmp_path.glob("node*"):
+        shutil.rmtree(folder)
+
+    assert init(tmp_path, "--add", "2=a,b,c").exit_code == 0
+    assert etcd_addresses(tmp_path) == ["a:2380", "b:2380", "c:2379"]
+
+
+def test_a_new_node_gets_the_etcd_port_that_was_added_to_another_by_hand(out):
+    with (out / "node2" / "raftlock.toml").open("a") as file:
+        file.write('etcd_address = "b.test:12379"\n')
+
+    assert init(out, "--add", "b.test,d.test").exit_code == 0
+    assert etcd_addresses(out) == ["", "b.test:12379", "", "b.test:12380", "d.test:12379"]
+
+
+def test_only_shard_0_serves_etcd(tmp_path):
+    assert init(tmp_path, "--nodes", "a", "--shards", "2", "--etcd", "7402").exit_code == 0
+    assert init(tmp_path, "--add", "b", "--shard", "1").exit_code == 0
+
+    assert etcd_addresses(tmp_path) == ["a:7403", "", ""]
 
 
 def test_a_client_certificate_cannot_act_as_a_member(out):

@@ -10,6 +10,7 @@ import click
 
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Integer, Text, UserPath, json_option
+from raftlock.server.config.addresses import PORT_MAX
 from raftlock_wire.limits import MEMBERS_MAX, SHARDS_MAX
 
 if TYPE_CHECKING:
@@ -71,6 +72,15 @@ if TYPE_CHECKING:
     help="Where each node keeps its data. Default: data, in its folder. Shard N uses PATH/shardN.",
 )
 @click.option("--mtls", is_flag=True, help="Require a certificate from every client.")
+@click.option(
+    "--etcd",
+    "etcd_port",
+    type=Integer(1, PORT_MAX),
+    is_flag=False,
+    flag_value="2379",
+    metavar="[PORT]",
+    help="Serve etcd's API, on port 2379 or PORT. The nodes need the `etcd` extra. With --add, the default is as on the other nodes.",
+)
 @json_option
 def init(
     nodes: str | None,
@@ -85,6 +95,7 @@ def init(
     days: int | None,
     data_dir: str | None,
     mtls: bool,
+    etcd_port: int | None,
     as_json: bool,
 ) -> None:
     """Write the certificates and configuration of a secure cluster.
@@ -109,7 +120,7 @@ def init(
     """
     # Imported here, so that --help works in a client-only installation.
     from raftlock.admin.init.folders import Folders
-    from raftlock.admin.init.layout import with_first_nodes
+    from raftlock.admin.init.layout import with_etcd, with_first_nodes
     from raftlock.admin.init.plan import InitError, Plan, parse_client
 
     if [nodes is not None, add is not None, add_client is not None, renew].count(True) != 1:
@@ -123,18 +134,23 @@ def init(
         )
     if add is None and shard is not None:
         raise click.UsageError("--shard applies only to --add. To create a set, use --shards")
+    if etcd_port and ((nodes is None and add is None) or shard):
+        raise click.UsageError("--etcd applies only to --nodes and --add, and only to shard 0")
     try:
         if nodes is not None:
             plan = Plan(data_dir=_data_dir(data_dir), mtls=mtls, shards=shards or 1)
             with _option("--nodes"):
                 plan = with_first_nodes(_with_options(plan, extra_names, days), nodes, replicas)
+            if etcd_port:
+                with _option("--etcd"):
+                    plan = with_etcd(plan, plan.nodes, etcd_port)
             folders = Folders.create(out, plan)
             names, text = _created(folders)
         else:
             folders = Folders.open(out)
             folders.plan = _with_options(folders.plan, extra_names, days)
             if add is not None:
-                names, text = _add(folders, add, shard)
+                names, text = _add(folders, add, shard, etcd_port)
             elif add_client is not None:
                 with _option("--add-client"):
                     name = parse_client(add_client)
@@ -193,9 +209,10 @@ def _describe(folders: Folders, nodes: list[Node] | tuple[Node, ...]) -> tuple[l
     """Return the nodes' folders, and a line for each."""
     names = [folders.plan.folder_of(node) for node in nodes]
     return names, "\n".join(
-        "  {}  for {} (client port {}, peer {}, HTTP {})".format(
+        "  {}  for {} (client port {}, peer {}, HTTP {}".format(
             _path(folders.out / name), node.host, *node.ports
         )
+        + (f", etcd {node.etcd_port})" if node.etcd_port else ")")
         + (", preferred leader" if node.leads else "")
         for name, node in zip(names, nodes, strict=True)
     )
@@ -234,10 +251,14 @@ def _forming(plan: Plan) -> str:
     return f"Once only, allow a new cluster by creating an empty file:\n{steps}{text}"
 
 
-def _add(folders: Folders, entries: str, shard: int | None) -> tuple[list[str], str]:
-    from raftlock.admin.init.layout import with_more_nodes
+def _add(
+    folders: Folders, entries: str, shard: int | None, etcd_port: int | None
+) -> tuple[list[str], str]:
+    from raftlock.admin.init.layout import with_etcd, with_more_nodes
 
+    folders.read_etcd_ports()
     before = folders.plan
+    etcd_port = etcd_port or min((n.etcd_port for n in before.nodes if n.etcd_port), default=0)
     if shard is None and before.is_sharded:
         raise click.UsageError(f"say which shard gets the node: --shard 0 to {before.shards - 1}")
     shard = shard or 0
@@ -249,6 +270,10 @@ def _add(folders: Folders, entries: str, shard: int | None) -> tuple[list[str], 
     flag = f" --shard {shard}" if before.is_sharded else ""
     with _option("--add"):
         plan, new = with_more_nodes(before, entries, shard)
+    if etcd_port:
+        with _option("--etcd"):
+            plan = with_etcd(plan, new, etcd_port)
+        new = [node for node in plan.nodes_of(shard) if node.id in {one.id for one in new}]
     folders.add_nodes(plan, new)
     names, lines = _describe(folders, new)
     steps = []
@@ -267,7 +292,7 @@ Next, copy it to its machine and start the node there, with an empty data direct
 Then, here:
   . {_path(folders.out / "admin" / "env.sh")}
 {"\n".join(steps)}"""
-    if plan.nodes != before.nodes:
+    if [n.addresses[1] for n in plan.nodes] != [n.addresses[1] for n in before.nodes]:
         whose = (
             f"the configuration of shard {shard}'s other nodes"
             if flag
