@@ -167,13 +167,18 @@ class LoneNode:
             self.turn()
             if self.replica.serving:
                 break
-        self.replica.client_opened(CONN, "192.0.2.7:50000", gateway=True)
+        self.connect(CONN)
+
+    def connect(self, conn: int, principal: str = "") -> None:
+        """Open the connection that later requests use."""
+        self.conn = conn
+        self.replica.client_opened(conn, "192.0.2.7:50000", principal, gateway=True)
         self.ask(Op.HELLO, 1, 1, None, None, "golden")
 
     def ask(self, op: Op, *fields: Any) -> tuple[Any, ...]:
         """Send one request and return its answer."""
         self._request_id += 1
-        self.replica.client_frame(CONN, pack_own([(int(op), self._request_id, *fields)]))
+        self.replica.client_frame(self.conn, pack_own([(int(op), self._request_id, *fields)]))
         for _ in range(100):
             self.turn()
             frames, self._frames = self._frames, []
@@ -381,10 +386,36 @@ def _claim(node: LoneNode, prefix: str) -> None:
     assert list(node.replica.table.waiters(x)) == [], "the leader has ended the deadlock"
 
 
+def _depend_on_version(node: LoneNode, prefix: str) -> None:
+    """Do what versions 10 and 11 apply differently, without asserting how."""
+    nonces = [f"{prefix} version {i}".encode().ljust(16) for i in range(3)]
+    holder, waiter, ending = (node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces)
+    for slot, (name, turns) in enumerate({"short wait": 0, "long wait": 250}.items()):
+        terms = (slot, 1, f"{prefix}/{name}", "ann", DAY_MS, DAY_MS, None)
+        token = node.ask(Op.ACQUIRE, holder, *terms)[4]
+        node.ask(Op.ACQUIRE, waiter, *terms)
+        node.run(turns)
+        node.ask(Op.RELEASE, terms[2], token)
+    name = f"{prefix}/forced twice"
+    token = node.ask(Op.ACQUIRE, holder, 2, 1, name, "ann", DAY_MS, 0, None)[4]
+    for now in (False, True):
+        node.ask(Op.FORCE_RELEASE, name, token, f"now: {now}", now)
+    for session in (ending, waiter):
+        claims = [(f"{prefix}/full", 2, 2)]
+        node.ask(Op.ACQUIRE_CLAIMS, session, 3, 1, claims, "bob", 0, DAY_MS, None, ())
+    node.ask(Op.CLOSE_SESSION, ending)
+    node.ask(Op.CHANGE_SETTING, "key_value_size_max", "500000", prefix)
+    node.ask(Op.CHANGE_SETTING, "key_space_size_max", "5000000", prefix)
+    node.connect(CONN + 1, principal="ann")
+    node.ask(Op.WRITE_KEYS, Put(f"{prefix}/ann's".encode(), b"counts towards her share"))
+    node.conn = CONN
+
+
 def _work(node: LoneNode, prefix: str) -> int:
     """Send every kind of command about locks and keys. Return a session that is still open."""
     _use_keys(node, prefix)
     _claim(node, prefix)
+    _depend_on_version(node, prefix)
     nonces = [(prefix.encode() + bytes([i])).ljust(16) for i in range(4)]
     sessions = [node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces]
     for i in range(200):
