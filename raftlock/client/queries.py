@@ -335,10 +335,11 @@ class Queries(Routing):
         """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
 
         Raises:
-            ChangeRefused: Too few of the remaining voters are up to date to form a quorum.
+            ChangeRefused: No quorum would remain, or (cause `audit`) its records are still needed.
         """
         of = (arguments.node_id(node_id), incarnation, reason)
         arguments.reason(reason)
+        await transfer.step_down(self._request, *of)
         await self._request(lambda i: (int(Op.REMOVE_MEMBER), i, *of))
 
     async def transfer_leader(self, node_id: int | None = None, *, reason: str) -> int:

@@ -2,8 +2,10 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
+from raftlock.client import values
 from raftlock.client.errors import BadRequest, ChangeRefused
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -37,6 +39,18 @@ async def transfer_leader(ask: Ask, node_id: int, reason: str) -> int:
             raise ChangeRefused(Status.REFUSED, ("failed", why))
         await asyncio.sleep(POLL_S)
     return leader
+
+
+async def step_down(ask: Ask, node_id: int, incarnation: str, reason: str) -> None:
+    """Move leadership away from a member, if it leads and another can.
+
+    A leader of an earlier release would remove itself even with the only copy of an audit record.
+    """
+    listed = await ask(lambda i: (int(Op.MEMBERS), i))
+    member = values.members_info(*listed[3:6]).get(node_id)
+    if member and member.incarnation == incarnation and await _leader(ask) == node_id:
+        with suppress(ChangeRefused):
+            await transfer_leader(ask, 0, reason)
 
 
 async def _leader(ask: Ask) -> int:

@@ -35,6 +35,7 @@ SHARD_ASK = 76
 SHARD_TELL = 77
 ROUTE_ASK = 80
 ROUTE_ANSWER = 81
+AUDIT_BLOCK_ASK = 90
 ARRAY_MAX = 16
 """The longest array in a first frame.
 
@@ -175,6 +176,24 @@ class AuditAsk(NamedTuple):
     offset: int
 
 
+class AuditBlockAsk(NamedTuple):
+    """A member's request for part of an audit block (`read_block`). It is answered like an AuditAsk.
+
+    [90, from, incarnation, to, cluster_id, first, number, offset]
+    """
+
+    from_id: NodeId
+    from_incarnation: str
+    to_id: NodeId
+    cluster_id: str
+    first: int
+    number: int
+    offset: int
+
+
+type AuditRequest = AuditAsk | AuditBlockAsk
+
+
 class AuditPart(NamedTuple):
     """[71, first, size of the whole file, bytes at the offset].
 
@@ -221,6 +240,7 @@ type FirstFrame = (
     | BootstrapSet
     | BootstrapDone
     | AuditAsk
+    | AuditBlockAsk
     | AuditPart
     | VersionAsk
     | VersionTell
@@ -239,6 +259,7 @@ _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
     BOOTSTRAP_SET: (BootstrapSet, (str, bytes, int, str, int)),
     BOOTSTRAP_DONE: (BootstrapDone, (bool, str)),
     AUDIT_ASK: (AuditAsk, (int, str, int, str, int, int, int)),
+    AUDIT_BLOCK_ASK: (AuditBlockAsk, (int, str, int, str, int, int, int)),
     AUDIT_PART: (AuditPart, (int, int, bytes)),
     VERSION_ASK: (VersionAsk, ()),
     VERSION_TELL: (VersionTell, (int,)),
@@ -334,7 +355,7 @@ def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:
     return None
 
 
-def judge_ask(ask: AuditAsk, callee: Callee) -> Refusal | None:
+def judge_ask(ask: AuditRequest, callee: Callee) -> Refusal | None:
     """Return why a request for an audit segment is rejected, or None. Only members may ask."""
     if ask.to_id != callee.node_id:
         return Refusal("node", f"this is node {callee.node_id}, not {ask.to_id}")
@@ -345,9 +366,11 @@ def judge_ask(ask: AuditAsk, callee: Callee) -> Refusal | None:
     members = (callee.membership, callee.committed)
     if not any(known.lists(ask.from_id, ask.from_incarnation) for known in members):
         return Refusal("not_member", f"node {ask.from_id} is not a member")
-    if not (
-        0 <= ask.first <= ask.last < _INDEX_END and ask.last > 0 and 0 <= ask.offset < _SIZE_END
-    ):
+    if isinstance(ask, AuditAsk):
+        is_valid = 0 <= ask.first <= ask.last < _INDEX_END and ask.last > 0
+    else:
+        is_valid = 0 < ask.first < _INDEX_END and 0 <= ask.number < _SIZE_END
+    if not (is_valid and 0 <= ask.offset < _SIZE_END):
         return Refusal("bad_frame", "the requested audit segment range is invalid")
     return None
 

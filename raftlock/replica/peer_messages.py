@@ -24,9 +24,10 @@ from raftlock.raft import (
 from raftlock_wire.codec import array_header, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
-from raftlock_wire.ids import NO_INDEX
+from raftlock_wire.ids import NO_INDEX, NodeId
 from raftlock_wire.limits import (
     LEADER_PREFERENCES,
+    MEMBERS_MAX,
     NUMBER_MAX,
     REFUSAL_NAME_MAX,
     REFUSALS_REPORTED_MAX,
@@ -77,6 +78,10 @@ EXTENDED_SINCE = 7
 
 Older builds would close the link.
 """
+AUDIT_NEEDS = 24
+"""[24, [node_id, ...]]: the members that may have audit records that the sender lacks"""
+AUDIT_NEEDS_SINCE = 11
+"""Builds that support this state machine version understand AUDIT_NEEDS, and serve audit blocks."""
 
 type Forwarded = tuple[int, tuple[Any, ...]]
 """(code, items) for FORWARD and higher codes. FORWARD_RESULT's items are (conn_id, messages)."""
@@ -123,6 +128,7 @@ _SHAPES: dict[int, Any] = {
     TIMEOUT_NOW: tuple[int, _N],
     PROBE: tuple[int, _N, _N, _N, _N, _Entries, _N, _N, _N],
     LOG_LOST: tuple[int, _N, _N, _N],
+    AUDIT_NEEDS: tuple[int, Annotated[tuple[_N, ...], Meta(max_length=MEMBERS_MAX)]],
     FORWARD: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
     FORWARD_RESULT: tuple[int, Annotated[tuple[tuple[_N, bytes], ...], _MANY]],
     FORWARD_CLOSED: tuple[int, Annotated[tuple[_N, ...], _MANY]],
@@ -184,6 +190,11 @@ def encode_forward_closed(conn_ids: list[int]) -> bytes:
 def encode_refusals(since_us: int, items: list[Refused]) -> bytes:
     """Encode a follower's refusal counts for the leader."""
     return pack_own((REFUSALS, ((since_us, items),)))
+
+
+def encode_audit_needs(members: list[NodeId]) -> bytes:
+    """Encode whose audit records this node may still need."""
+    return pack_own((AUDIT_NEEDS, members))
 
 
 def encode_memory(size: int) -> bytes:

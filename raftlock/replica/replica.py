@@ -28,6 +28,7 @@ from raftlock.replica.admission.authorization import Access
 from raftlock.replica.admission.connections import UNKNOWN_KEY, Clients
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.apply import Applier
+from raftlock.replica.audit.copies import AuditCopies
 from raftlock.replica.audit.jobs import AuditJob
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.audit.refusal_counts import RefusalCounts
@@ -135,7 +136,15 @@ class Replica:
             could_lead=self.status.could_lead,
             clock=self.clock,
         )
+        self.audit_copies = AuditCopies(
+            node_id=config.node_id,
+            raft=raft,
+            recorder=self.recorder,
+            versions=self.versions,
+            effects=self._effects,
+        )
         self.members = Members(
+            audit_copies=self.audit_copies,
             handover=self.handover,
             confirmation=self.confirmation,
             node_id=config.node_id,
@@ -548,10 +557,13 @@ class Replica:
                     self.applier.leader_lost(now_us)
                 self.admission.peer_lost(peer)
                 self.handover.standings.forget(peer)
+                self.audit_copies.reported.pop(peer, None)
                 self.raft.link_lost(peer, now_us)
             elif isinstance(message, tuple):
                 if message[0] == peer_messages.MEMORY:
                     (self._memory_sizes[peer],) = message[1]
+                elif message[0] == peer_messages.AUDIT_NEEDS:
+                    self.audit_copies.reported[peer] = message[1]
                 elif isinstance(message[1], peer_messages.Standing):
                     self.handover.standings.received(peer, message[1], now_us)
                 elif message[0] == peer_messages.WATCHES_KEYS:
@@ -686,6 +698,7 @@ class Replica:
         self.handover.tick(now_us)
         self._maintenance.turn(now_us)
         self.admission.tick(now_us)
+        self.audit_copies.tick(now_us)
         self._effects.audit_jobs += self.recorder.take_jobs(now_us)
 
     def _report_rollbacks(self) -> None:

@@ -489,7 +489,7 @@ class Node:
         if wants_turn:
             self.wake()
 
-    def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
+    def audit_asked(self, connection: Connection, ask: handshake.AuditRequest) -> bool:
         """Queue the read of an audit segment part for a peer. Return whether it will be answered."""
         return self.audit_threads is not None and self.audit_threads.asked(connection, ask)
 

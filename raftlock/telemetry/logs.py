@@ -45,6 +45,7 @@ EVENTS = {
     "audit_gap": "Entries are missing from this node's audit log. Peers may have them, though probably not if they were `deleted before it was shipped`.",
     "audit_full": "Unshipped audit segments fill the disk. A leader refuses new acquires, etcd leases and puts.",
     "audit_has_room": "The audit log has space again.",
+    "audit_needs": "A member may have audit records that this node could not fetch.",
     "audit_filled": "A missing audit segment was fetched from a peer and verified.",
     "audit_fetch_refused": "A fetched audit segment failed verification and was discarded. Compare the nodes' digests.",
     "shipper_started": "The shipper process started.",

@@ -5,7 +5,7 @@ are therefore filled backwards: the last segment must have that digest, and its 
 digest of the one before. Peers need not be trusted. This module only reads.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from raftlock.audit.segments.format import (
@@ -23,22 +23,23 @@ from raftlock.audit.segments.format import (
     parse_name,
     segment_name,
 )
+from raftlock.audit.segments.fragments import find_block
 from raftlock.audit.segments.ports import Files
 from raftlock.audit.segments.retention import FETCHED, GAP_SIZE_MAX, RetentionPolicy, age_us_of
 from raftlock_wire.limits import AUDIT_PART_SIZE_MAX
 
 
 class Part(NamedTuple):
-    """A chunk of a finished segment's file."""
+    """A chunk of a finished segment's file, or of a block."""
 
     first: int = 0
     size: int = 0
-    """The size of the whole file; 0 if the peer does not have it."""
+    """The size of the whole file or block; 0 if the peer does not have it."""
     data: bytes = b""
 
 
 class Wanted(NamedTuple):
-    """A gap that can be filled, and the digest that its first segment must follow."""
+    """A gap, and the digest that its first segment must follow."""
 
     gap: Gap
     previous: bytes | None
@@ -60,16 +61,38 @@ def read_part(files: Files, first: int, last: int, offset: int) -> Part:
         return Part()
 
 
+def read_block(files: Files, index: int, number: int, offset: int) -> Part:
+    """Return the chunk at `offset` of a block of the segment that begins at `index`, finished or not.
+
+    Blocks count from 1. For 0, return the start of the newest finished segment that ends by `index`.
+    """
+    try:
+        if not number:
+            older = [
+                p for p in map(parse_name, files.list()) if p and p[2] == "seg" and p[1] <= index
+            ]
+            return read_part(files, *older[-1][:2], 0) if older else Part()
+        if (found := find_block(files, index, number)) is None:
+            return Part()
+        name, start, size = found
+        length = max(0, min(size - offset, AUDIT_PART_SIZE_MAX))
+        return Part(index, size, files.pread(name, start + offset, length))
+    except FileNotFoundError:
+        return Part()
+
+
+def is_shipped(first: int, last: int, spans: Sequence[tuple[int, int]]) -> bool:
+    """Return whether the store has a range. What precedes its oldest object has expired there."""
+    return any((start <= first or start == min(spans)[0]) and last <= end for start, end in spans)
+
+
 def gaps_to_fill(files: Files) -> Iterator[Wanted]:
-    """Yield the gaps that can be filled, newest first. Raise AuditDamaged for a damaged file."""
+    """Yield the gaps, newest first. Raise AuditDamaged for a damaged file."""
     names = [name for name in files.list() if parse_name(name) is not None]
     for at in range(len(names) - 1, -1, -1):
         if names[at].endswith(".gap"):
             gap = decode_gap(files.pread(names[at], 0, GAP_SIZE_MAX), file=names[at])
-            # A zero digest means that this node's chain starts after the gap, so nothing fetched
-            # could be verified.
-            if gap.digest != ZERO_DIGEST:
-                yield Wanted(gap, _digest_before(files, names[at - 1] if at else None, gap))
+            yield Wanted(gap, _digest_before(files, names[at - 1] if at else None, gap))
 
 
 def _digest_before(files: Files, name: str | None, gap: Gap) -> bytes | None:

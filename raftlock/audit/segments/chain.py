@@ -98,7 +98,13 @@ class Chain:
     def cut(self) -> Header:
         """End the segment and return its header. The pending block must have been taken."""
         check(not self._pending and self.last >= self.first, "a segment ends with a whole block")
-        header = Header(
+        header = self.header()
+        self._begin(header.digest)
+        return header
+
+    def header(self) -> Header:
+        """Return a header whose size and hash are those of the complete blocks so far."""
+        return Header(
             version=self._version,
             cluster_id=self._cluster_id,
             first=self.first,
@@ -106,13 +112,11 @@ class Chain:
             commands=self._commands,
             first_wall_us=self._first_wall_us,
             last_wall_us=self._last_wall_us,
-            size=self._size,
+            size=self._size - self._pending_size,
             blocks=self.blocks,
             content=self.content,
             previous=self.previous,
         )
-        self._begin(header.digest)
-        return header
 
     def encode(self) -> bytes:
         """Return the state, for a snapshot: the same bytes on every node at the same index."""

@@ -14,6 +14,7 @@ from raftlock.audit.segments.format import (
     ZERO_DIGEST,
     AuditDamaged,
     Gap,
+    Header,
     Recorded,
     decode_block,
     decode_gap,
@@ -27,6 +28,7 @@ from raftlock.audit.segments.format import (
     parse_name,
     segment_name,
 )
+from raftlock.audit.segments.fragments import FRAGMENTS_MAX, Fragment, fragments
 from raftlock.audit.segments.ports import AuditDisk
 from raftlock.audit.segments.retention import (
     DISK_FULL,
@@ -72,7 +74,11 @@ class AuditLog:
         self._segments = FinishedSegments(disk, keep or RetentionPolicy())
         self._chain = Chain(self._rule, cluster_id, first=1, previous=ZERO_DIGEST)
         self._missing: tuple[int, str] | None = None
-        """Set while the open segment is hashed but not stored: the gap's first index and reason."""
+        """Set while the open segment is hashed but not whole: the gap's first index and reason."""
+        self.lacking: Header | None = None
+        """The open segment's blocks that `fill_open` needs. While it is set, the later ones go to a fragment."""
+        self.installed_index = 0
+        """The last snapshot that was installed. It is set last, for a thread that then reads what is missing."""
         self._offset = 0
         """The offset of the next block; 0 if the open segment has no file yet."""
         self._unsynced = 0
@@ -100,6 +106,19 @@ class AuditLog:
         """Return the index of the last record appended."""
         return self._chain.last
 
+    @property
+    def missing_from(self) -> int:
+        """Return the first index that is missing and has no gap marker yet, or 0. Thread-safe."""
+        missing = self._missing
+        return missing[0] if missing else 0
+
+    @property
+    def _file(self) -> str | None:
+        """Return the file that the next block goes to, or None if it is only hashed."""
+        if self.lacking is not None:
+            return Fragment(self.lacking.first, self.lacking.blocks).name
+        return None if self._missing else open_name(self._chain.first)
+
     def oldest(self) -> Oldest | None:
         """Return the oldest record on this node; None if it has none."""
         chain, oldest = self._chain, self._segments.oldest()
@@ -124,9 +143,10 @@ class AuditLog:
         else:
             blocks = self._begin_with_state(end, digest, state)
         self._rewind_size = len(blocks)
-        open_file = open_name(self._chain.first)
+        self._set_aside(except_for=self._file)
+        self._prune_fragments()
         for name in disk.list():
-            if (name.endswith(".open") and name != open_file) or name in (TEMPORARY, FETCHED):
+            if name in (TEMPORARY, FETCHED):
                 disk.unlink(name)
         if self._missing is None:
             self._truncate_torn_tail()
@@ -226,12 +246,11 @@ class AuditLog:
     def _continue_with_gap(self, first_missing: int, reason: str) -> None:
         """Continue a segment whose start is missing, hashing it so that later ones chain correctly."""
         chain = self._chain
-        if not chain.blocks:
-            # The snapshot's state holds the whole segment so far.
-            if first_missing < chain.first:
-                self._mark_gap(Gap(first_missing, chain.first - 1, chain.previous, reason))
-            return
-        self._missing = (first_missing, reason)
+        if first_missing < chain.first:
+            self._mark_gap(Gap(first_missing, chain.first - 1, chain.previous, reason))
+        # Without a complete block, the snapshot's state holds the whole segment so far.
+        if chain.blocks and self._missing is None:
+            self.lacking, self._missing = chain.header(), (chain.first, reason)
 
     def _open_file(self) -> str | None:
         name = open_name(self._chain.first)
@@ -324,30 +343,43 @@ class AuditLog:
 
     def install(self, *, snapshot_index: int, state: bytes | None) -> None:
         """Continue after a snapshot from the leader, marking the skipped entries as a gap."""
-        if snapshot_index <= self._chain.last:
-            return
-        self._rewind()
-        self._drop_open()
-        self._missing = None
-        end, digest = self._newest()
-        if state is None:
-            self._begin_without_state(end, digest, snapshot_index)
-        else:
-            self._rewrite_open(self._begin_with_state(end, digest, state))
+        if snapshot_index > self._chain.last:
+            self._rewind()
+            self._set_aside()
+            self._missing = self.lacking = None
+            self._offset = 0
+            end, digest = self._newest()
+            if state is None:
+                self._begin_without_state(end, digest, snapshot_index)
+            else:
+                self._begin_with_state(end, digest, state)
+            self._prune_fragments()
+        self.installed_index = snapshot_index
 
-    def _drop_open(self) -> None:
-        name = self._open_file()
-        if name is not None:
-            self._disk.unlink(name)
-        self._offset = 0
+    def _set_aside(self, except_for: str | None = None) -> None:
+        """Turn an open segment that will not be continued into a fragment. No other node may have its blocks."""
+        for name in self._disk.list():
+            if name.endswith(".open") and name != except_for:
+                first = int(name.removesuffix(".open").rpartition("-")[2])
+                self._disk.rename(name, Fragment(first, 0).name)
+
+    def _prune_fragments(self, count_max: int = FRAGMENTS_MAX) -> None:
+        """Delete the fragments of segments that are not missing, and all but the newest of the others."""
+        gaps = [p[:2] for p in map(parse_name, self._disk.list()) if p and p[2] == "gap"]
+        if self.lacking is not None:
+            gaps.append((self.lacking.first, self.lacking.first))
+        for fragment in fragments(self._disk):
+            if count_max > 0 and any(first <= fragment.first <= last for first, last in gaps):
+                count_max -= 1
+            elif fragment.name != self._file:
+                self._disk.unlink(fragment.name)
 
     def _write_block(self, raw: bytes) -> None:
-        if self._missing is not None:
+        if (name := self._file) is None:
             return
         block = encode_block(raw)
 
         def write() -> None:
-            name = open_name(self._chain.first)
             if not self._offset:
                 self._disk.create(name)
                 self._offset = HEADER_SIZE
@@ -364,8 +396,8 @@ class AuditLog:
     def _sync(self) -> None:
         if not self._offset:
             return
-        if self._unsynced:
-            self._disk.fdatasync(open_name(self._chain.first))
+        if self._unsynced and (name := self._file):
+            self._disk.fdatasync(name)
             self._unsynced = 0
         if not self._name_synced:
             self._disk.fsync_dir()
@@ -382,7 +414,9 @@ class AuditLog:
         self._may_hold_grants = not self._is_full()
         if self._missing is not None:
             first, reason = self._missing
-            self._missing = None
+            if fragment := self._file:
+                self._end_fragment(fragment, header)
+            self._missing = self.lacking = None
             self._mark_gap(Gap(first, header.last, header.digest, reason))
             return
         assert offset
@@ -394,6 +428,18 @@ class AuditLog:
         self._segments.add(name, offset)
         self._finished.append(Finished(header.first, header.last, header.digest))
         self._segments.delete_old()
+        self._prune_fragments()
+
+    def _end_fragment(self, name: str, header: Header) -> None:
+        """Store the header, by which this node can put the segment together if no other has it whole."""
+        try:
+            if name not in self._disk.list():
+                self._disk.create(name)
+            self._disk.pwrite(name, 0, header.encode())
+            self._disk.fdatasync(name)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
 
     def _mark_gap(self, gap: Gap) -> None:
         """Write a gap marker. If the disk is too full even for that, give up the next segment too."""
@@ -424,6 +470,8 @@ class AuditLog:
         space could not even renew a lease.
         """
         segments, segment_size = self._segments, self._rule.segment_size
+        if spare_size < 0 and not segments.keep.protects:
+            self._prune_fragments(0)
         margin = max(segment_size, segments.kept.size // MARGIN_PART)
         room, floor = self._size + spare_size, segment_size // FLOOR_PART
         size_wanted, size_max = max(room - margin, floor), max(room, floor)
@@ -454,7 +502,35 @@ class AuditLog:
 
     def fill(self, gap_first: int) -> Finished | None:
         """Install a segment fetched from a peer. See `FinishedSegments.fill`."""
-        return self._segments.fill(gap_first)
+        finished = self._segments.fill(gap_first)
+        self._prune_fragments()
+        return finished
+
+    def fill_open(self, lacked: Header) -> Finished | None:
+        """Make the open segment whole with the fetched blocks, which are verified and durable.
+
+        Return None, and delete them, if they are no longer what it lacks or there is no room.
+        """
+        disk, fragment = self._disk, self._file
+        if lacked != self.lacking or fragment is None:
+            disk.unlink(FETCHED)
+            return None
+        size = disk.size(FETCHED)
+        later = disk.pread(fragment, 0, self._offset)[HEADER_SIZE:] if self._offset else b""
+        try:
+            disk.pwrite(FETCHED, size, later)
+            disk.fdatasync(FETCHED)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            disk.unlink(FETCHED)
+            return None
+        disk.rename(FETCHED, open_name(lacked.first))
+        disk.fsync_dir()
+        self._missing = self.lacking = None
+        self._offset, self._unsynced, self._name_synced = size + len(later), 0, True
+        self._prune_fragments()
+        return Finished(lacked.first, lacked.last, lacked.content)
 
     def _with_room(self, action: Callable[[], None]) -> bool:
         """Run a write, deleting old segments on ENOSPC. Return whether it succeeded.
@@ -476,5 +552,7 @@ class AuditLog:
 
     def _give_up_segment(self) -> None:
         """Delete the open segment, and only hash its records until it ends."""
-        self._drop_open()
+        if (name := self._file) and name in self._disk.list():
+            self._disk.unlink(name)
+        self._offset, self.lacking = 0, None
         self._missing = self._missing or (self._chain.first, DISK_FULL)

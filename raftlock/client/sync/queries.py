@@ -212,7 +212,7 @@ class SyncQueries(ABC):
         """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
 
         Raises:
-            ChangeRefused: Too few of the remaining voters are up to date to form a quorum.
+            ChangeRefused: No quorum would remain, or (cause `audit`) its records are still needed.
         """
         self._ask(
             lambda client: client.remove_member(node_id, incarnation=incarnation, reason=reason)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftlock.audit import AuditLog, Oldest, Recorded, RetentionResult
+from raftlock.audit.segments.format import Header
 
 
 class RecordJob(NamedTuple):
@@ -73,12 +74,19 @@ class FillJob(NamedTuple):
     gap_first: int
 
 
+class FillOpenJob(NamedTuple):
+    """Make the open segment whole with blocks fetched from peers. Result: as for a FillJob."""
+
+    lacked: Header
+
+
 type AuditJob = (
     RecordJob
     | ShowJob
     | CheckpointJob
     | InstallAuditJob
     | FillJob
+    | FillOpenJob
     | ShippedJob
     | AtLimitJob
     | FitJob
@@ -110,3 +118,5 @@ class AuditRunner:
                 return Fitted(self._log.fit(spare_size()), self._log.oldest())
             case FillJob(gap_first):
                 return self._log.fill(gap_first)
+            case FillOpenJob(lacked):
+                return self._log.fill_open(lacked)

@@ -13,7 +13,7 @@ from msgspec import Raw
 from raftlock.audit import AuditDamaged
 from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.pages import Bounds, Files, PageReader, Place
-from raftlock.audit.segments.backfill import Part, read_part
+from raftlock.audit.segments.backfill import Part, read_block, read_part
 from raftlock_wire.answers import AuditPage, Refused
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.own import pack_own
@@ -42,6 +42,17 @@ class PartJob(NamedTuple):
     offset: int
 
 
+class BlockJob(NamedTuple):
+    """Read a part of a block for another member. Result: a Part."""
+
+    first: int
+    number: int
+    offset: int
+
+
+type QueryJob = RecordsJob | PartJob | BlockJob
+
+
 class RecordsRead(NamedTuple):
     """An encoded page of records, or a refusal."""
 
@@ -64,15 +75,15 @@ class RecordsRunner:
         self._reader = PageReader(files) if files is not None else None
         self._pace = pace
 
-    def run(self, job: RecordsJob | PartJob) -> RecordsRead | Part:
+    def run(self, job: QueryJob) -> RecordsRead | Part:
         """Run one job and return its result."""
-        return self._part(job) if isinstance(job, PartJob) else self._page(job)
+        return self._page(job) if isinstance(job, RecordsJob) else self._part(job)
 
-    def _part(self, job: PartJob) -> Part:
+    def _part(self, job: PartJob | BlockJob) -> Part:
         if self._files is None:
             return Part()
         try:
-            return read_part(self._files, *job)
+            return (read_part if isinstance(job, PartJob) else read_block)(self._files, *job)
         except OSError:
             # An unreadable audit file must not stop a node that serves locks.
             return Part()

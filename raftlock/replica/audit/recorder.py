@@ -58,7 +58,7 @@ class AuditRecorder:
         self._limit_known = False
         """Whether the audit thread has applied a policy."""
         self._ships = on and ships
-        self._shipped: tuple[tuple[int, int], ...] | None = None
+        self.shipped_spans: tuple[tuple[int, int], ...] | None = None
         """The index ranges that the shipper last reported; None until it has reached the store."""
         self.full = False
         """Whether acquires are refused until more segments have been shipped (`audit_full`)."""
@@ -80,6 +80,8 @@ class AuditRecorder:
         """
         self.recorded_index = 0
         """The last index that the audit thread has recorded since the process started."""
+        self.installed_index = 0
+        """The last snapshot that was received since then."""
         self.entries_recorded = 0
         self.commands_recorded = 0
         self.finished = {"segment": 0, "gap": 0, "dropped": 0}
@@ -129,6 +131,7 @@ class AuditRecorder:
     def installed(self, index: int, state: bytes | None) -> None:
         """Resume from a snapshot received from the leader."""
         self._checkpoint = self._state = None
+        self.installed_index = index
         if self.on:
             self._flush()
             self._jobs.append(InstallAuditJob(index, state))
@@ -143,7 +146,7 @@ class AuditRecorder:
                 self.commands_recorded += sum([recorded.commands for recorded in records])
                 finished: list[Finished] = result
                 if finished and self._ships:
-                    self._jobs.append(ShippedJob(self._shipped))
+                    self._jobs.append(ShippedJob(self.shipped_spans))
                 return self._count(finished)
             case ShippedJob() | AtLimitJob():
                 self._limit_known = self._limit_known or isinstance(job, AtLimitJob)
@@ -190,8 +193,8 @@ class AuditRecorder:
 
         Repeated calls are cheap.
         """
-        if self._ships and spans != self._shipped:
-            self._shipped = spans
+        if self._ships and spans != self.shipped_spans:
+            self.shipped_spans = spans
             self._jobs.append(ShippedJob(spans))
 
     def at_limit(self, audit_full: str) -> None:

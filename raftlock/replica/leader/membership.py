@@ -8,6 +8,7 @@ from msgspec.structs import asdict, replace
 from raftlock.locks import LockTable
 from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft, Role
 from raftlock.replica.admission.classify import overloaded
+from raftlock.replica.audit.copies import AuditCopies
 from raftlock.replica.confirmation import Confirmation
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
@@ -37,6 +38,7 @@ from raftlock_wire.requests import (
     MemberChange,
     MemberRequest,
     PromoteMember,
+    RemoveMember,
     TransferLeader,
 )
 from raftlock_wire.status import Status
@@ -182,6 +184,7 @@ class Members:
         leadership: Leadership,
         handover: Handover,
         confirmation: Confirmation,
+        audit_copies: AuditCopies,
         effects: Effects,
         activity: Sequence[Period],
     ) -> None:
@@ -193,13 +196,14 @@ class Members:
         self._leadership = leadership
         self._handover = handover
         self._confirmation = confirmation
+        self._audit_copies = audit_copies
         self._effects = effects
         self._activity = activity
         self._pending: Read | None = None
         """The request whose change is in the log, at `_pending_index`."""
         self._pending_index = Index(0)
         self._told_behind: tuple[str, str, int, str] | None = None
-        """The client and the learner of the last refusal, if its cause was that the learner lags."""
+        """The client and the member of the last refusal, if its cause was that a node has yet to catch up."""
 
     def turn(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Answer or propose the requests that a ReadIndex round has confirmed."""
@@ -264,6 +268,9 @@ class Members:
                 "its disk: add the new nodes to that setting and restart it first"
             )
             new = Refusal("peers", why)
+        removes = isinstance(new, Membership) and isinstance(request, RemoveMember)
+        if removes and (why := self._audit_copies.objection(NodeId(request.node_id), seen.peers)):
+            new = Refusal("audit", why)
         if new is None:
             return Answer(id=request.id)
         if isinstance(new, Refusal):
@@ -319,11 +326,12 @@ class Members:
         return Answer(id=request.id)
 
     def _note_refusal(self, read: Read, request: MemberRequest, refusal: Refusal) -> None:
-        """Log a refusal, except the repeats of a client that polls for a learner to catch up."""
+        """Log a refusal, except the repeats of a client that polls for a node to catch up."""
         asked = (read.origin.principal, read.origin.address, request.node_id, request.incarnation)
-        if refusal.cause == "behind" and asked == self._told_behind:
+        is_polled = refusal.cause in ("behind", "audit")
+        if is_polled and asked == self._told_behind:
             return
-        self._told_behind = asked if refusal.cause == "behind" else None
+        self._told_behind = asked if is_polled else None
         record = _record(read, request, Status.REFUSED, f"{refusal.cause}: {refusal.why}")
         self._leadership.batcher.command(record)
 

@@ -28,6 +28,10 @@ class MemberVersions:
         """
         return self._said_last.get(peer, self.version_max)
 
+    def is_linked(self, peer: NodeId) -> bool:
+        """Return whether a member has sent a hello since its last link was lost."""
+        return peer in self._said
+
     def lost(self, peer: NodeId) -> None:
         """Forget a member whose link is lost, since it may reconnect with an older build."""
         self._said.pop(peer, None)

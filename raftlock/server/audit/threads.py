@@ -8,15 +8,23 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from raftlock.audit import AUDIT_DIRECTORY
+from raftlock.audit import AUDIT_DIRECTORY, AuditLog
 from raftlock.audit.segments.backfill import Part
 from raftlock.audit.segments.reader import Directory
 from raftlock.replica import handshake
-from raftlock.replica.audit.jobs import AuditJob, AuditRunner, FillJob, FitJob
-from raftlock.replica.audit.query_jobs import PartJob, RecordsJob, RecordsRead, RecordsRunner
+from raftlock.replica.audit.jobs import AuditJob, AuditRunner, FillJob, FillOpenJob, FitJob
+from raftlock.replica.audit.query_jobs import (
+    BlockJob,
+    PartJob,
+    QueryJob,
+    RecordsRead,
+    RecordsRunner,
+)
 from raftlock.replica.effects import Effects
+from raftlock.replica.peer_messages import AUDIT_NEEDS_SINCE
 from raftlock.replica.replica import Replica
-from raftlock.server.audit.backfill import BackfillThread, BackfillView
+from raftlock.server.audit.backfill import BackfillView
+from raftlock.server.audit.backfill_thread import BackfillThread
 from raftlock.server.audit.disk_budget import spare_size
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import DataDir
@@ -25,7 +33,7 @@ from raftlock.server.net.certificates import Certificates
 from raftlock.server.runtime.disk_thread import DiskThread
 from raftlock.transport.connections import Connection
 from raftlock_wire import limits
-from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.ids import NodeId
 
 FIT_EVERY_S = 0.25
 """How often disk space is checked, even while nothing is recorded: other programs may use or free it."""
@@ -68,9 +76,9 @@ def start_query_thread(
     directory: Path | None,
     *,
     frames_received: Callable[[], int],
-    done: Callable[[RecordsJob | PartJob, RecordsRead | Part], None],
+    done: Callable[[QueryJob, RecordsRead | Part], None],
     failed: Callable[[BaseException], None],
-) -> DiskThread[RecordsJob | PartJob]:
+) -> DiskThread[QueryJob]:
     """Start the thread that reads audit records. `directory` is None if the audit is off."""
     runner = RecordsRunner(
         None if directory is None else Directory(directory), pace=partial(paced, frames_received)
@@ -106,7 +114,7 @@ class AuditHost(Protocol):
 
 
 class AuditThreads:
-    """Runs the replica's audit jobs and returns their results to it. All methods are called on the event loop."""
+    """Runs the replica's audit jobs and returns their results to it. The public methods are called on the event loop."""
 
     def __init__(self, node: AuditHost, replica: Replica) -> None:
         self._node = node
@@ -125,15 +133,13 @@ class AuditThreads:
                 AuditRunner(audit), name="raftlock-audit", done=self._done, failed=node.fail
             )
             assert store.cluster_id is not None
-            cluster_id = store.cluster_id
             self.backfill = BackfillThread(
                 directory,
-                make_request=lambda first, last, offset: handshake.AuditAsk(
-                    store.node_id, store.incarnation, NO_NODE, cluster_id, first, last, offset
-                ),
-                cluster_id=cluster_id,
+                node_id=store.node_id,
+                incarnation=store.incarnation,
+                cluster_id=store.cluster_id,
                 keep=audit.keep,
-                view=lambda: BackfillView(audit.kept, node.peer_addresses),
+                view=partial(self._view, audit),
                 submit=self._audit.submit,
                 tls=node.certificates.to_members,
             )
@@ -144,15 +150,30 @@ class AuditThreads:
             failed=node.fail,
         )
 
+    def _view(self, audit: AuditLog) -> BackfillView:
+        """Runs on the backfill thread, and reads only attributes that are replaced as a whole."""
+        others, versions = self._node.peer_addresses, self._replica.versions
+        return BackfillView(
+            installed_index=audit.installed_index,
+            lacking=audit.lacking,
+            missing_from=audit.missing_from,
+            kept=audit.kept,
+            others=others,
+            older=frozenset(p for p in others if versions.last_said(p) < AUDIT_NEEDS_SINCE),
+            shipped=self._replica.recorder.shipped_spans or (),
+        )
+
     def start(self) -> None:
         """Start recording and backfill. The query thread is already running."""
+        if self.backfill is not None:
+            self.backfill.start()
         if self._audit is not None:
             self._audit.start()
             self._fit()
-        if self.backfill is not None:
-            self.backfill.start()
 
     def _fit(self) -> None:
+        if self.backfill is not None:
+            self._replica.audit_copies.found = self.backfill.filler.needs
         if self._audit is not None and not self._stopped:
             self._audit.submit(FitJob(partial(spare_size, self._node.config)))
 
@@ -173,16 +194,19 @@ class AuditThreads:
             if thread is not None and finish:
                 thread.stop()
 
-    def asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
+    def asked(self, connection: Connection, ask: handshake.AuditRequest) -> bool:
         """Queue the read of a segment part for a peer. Return False if too many are queued."""
         if len(self._asked) >= limits.AUDIT_PARTS_MAX:
             return False
         self._asked.append(connection)
-        self._records.submit(PartJob(ask.first, ask.last, ask.offset))
+        if isinstance(ask, handshake.AuditAsk):
+            self._records.submit(PartJob(ask.first, ask.last, ask.offset))
+        else:
+            self._records.submit(BlockJob(ask.first, ask.number, ask.offset))
         return True
 
     def _done(self, job: AuditJob, result: Any) -> None:
-        if isinstance(job, FillJob):
+        if isinstance(job, FillJob | FillOpenJob):
             assert self.backfill is not None
             self.backfill.done(result)
             return
@@ -194,7 +218,7 @@ class AuditThreads:
         if self._replica.wants_audit_jobs:
             self._node.wake()
 
-    def _read(self, _: RecordsJob | PartJob, read: RecordsRead | Part) -> None:
+    def _read(self, _: QueryJob, read: RecordsRead | Part) -> None:
         if isinstance(read, Part):
             connection = self._asked.popleft()
             connection.send(handshake.encode(handshake.AuditPart(*read)))

@@ -35,7 +35,7 @@ class PeerPortHost(PeersHost, Protocol):
     def fail(self, error: BaseException) -> None:
         """Stop the node."""
 
-    def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
+    def audit_asked(self, connection: Connection, ask: handshake.AuditRequest) -> bool:
         """Queue the read of an audit segment part. Return whether it will be answered."""
 
     def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
@@ -122,7 +122,7 @@ class PeerListener:
                 self._handle_bootstrap(connection, message)
             case handshake.PeerHello():
                 self._accept(connection, message)
-            case handshake.AuditAsk():
+            case handshake.AuditAsk() | handshake.AuditBlockAsk():
                 self._audit_asked(connection, message)
             case handshake.ShardAsk():
                 self._shard_asked(connection, message)
@@ -203,7 +203,7 @@ class PeerListener:
             except StorageError as error:
                 self._node.fail(error)
 
-    def _audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> None:
+    def _audit_asked(self, connection: Connection, ask: handshake.AuditRequest) -> None:
         """Serve one audit segment part to a member. The connection carries nothing else."""
         replica = self._node.replica
         if replica is None:

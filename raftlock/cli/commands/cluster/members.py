@@ -2,6 +2,8 @@
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import click
@@ -28,7 +30,7 @@ from raftlock.client.values import node_identity
 from raftlock.server.config.addresses import split_advertised
 
 RETRY_EVERY_S = 0.2
-"""The interval between attempts to reach a new node, or to promote a learner that is catching up."""
+"""The interval between attempts to reach a new node, or to make a change while a node is catching up."""
 
 node_argument = click.argument("node_id", type=Integer(1, 65_535), metavar="ID")
 wait_option = click.option(
@@ -37,7 +39,7 @@ wait_option = click.option(
     type=Duration("0", "24h"),
     default="10m",
     show_default=True,
-    help="How long to wait for the node to catch up before it is promoted.",
+    help="How long to wait for nodes to catch up.",
 )
 which_shard = shard_option("The shard to change. Required on a set of shards.")
 reason_option = click.option(
@@ -241,18 +243,25 @@ def members_promote(
 
 @members_group.command(name="remove")
 @node_argument
+@wait_option
 @reason_option
 @which_shard
 @json_option
 @endpoints_option
 def members_remove(
-    node_id: int, reason: str, shard: int | None, as_json: bool, endpoints: str, timeout: float
+    node_id: int,
+    wait_s: float,
+    reason: str,
+    shard: int | None,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
 ) -> None:
     """Remove a member, whether it is up or down.
 
-    ID is the node ID that `raftlock members list` shows. A leader hands over leadership when it is removed. The
-    change is refused if the remaining voters could not form a quorum. To add the node again later, empty its data
-    directory first. The command is safe to repeat.
+    ID is shown by `raftlock members list`. The command waits while the node is up and has the only copy of an audit
+    record, and is refused if the remaining voters could not form a quorum. To add the node again, empty its data
+    directory. The command is safe to repeat.
 
     \b
     Example:
@@ -265,15 +274,20 @@ def members_remove(
       69  the cluster is unreachable or has no leader
     """
 
-    async def main() -> str:
+    async def find() -> MemberInfo | None:
         async with shard_client(endpoints, timeout, shard) as client:
-            member = (await client.members()).get(node_id)
-            if member is None:
-                return "was not a member; nothing was changed"
-            await client.remove_member(node_id, incarnation=member.incarnation, reason=reason)
-            return "is no longer a member"
+            return (await client.members()).get(node_id)
 
-    _done(as_json, node_id, "removed", run(main(), asking(timeout)))
+    async def remove(incarnation: str) -> None:
+        async with shard_client(endpoints, timeout, shard) as client:
+            change = partial(client.remove_member, node_id, incarnation=incarnation, reason=reason)
+            await _once_allowed(change, "audit", f"removing node {node_id}", wait_s)
+
+    if (member := run(find(), asking(timeout))) is None:
+        _done(as_json, node_id, "removed", "was not a member; nothing was changed")
+    else:
+        run(remove(member.incarnation))
+        _done(as_json, node_id, "removed", "is no longer a member")
 
 
 @members_group.command(name="transfer-leader")
@@ -341,13 +355,21 @@ async def _identify_directly(peer: str, timeout_s: float) -> NodeIdentity:
 async def _promoted(
     client: AsyncClient, node_id: int, incarnation: str, wait_s: float, reason: str
 ) -> None:
+    promote = partial(client.promote_member, node_id, incarnation=incarnation, reason=reason)
+    await _once_allowed(promote, "behind", f"waiting for node {node_id} to catch up", wait_s)
+
+
+async def _once_allowed(
+    change: Callable[[], Awaitable[None]], cause: str, doing: str, wait_s: float
+) -> None:
+    """Repeat a change for as long as it is refused for a cause that passes."""
     until = time.monotonic() + wait_s
-    with Progress(f"waiting for node {node_id} to catch up", of_s=wait_s) as progress:
+    with Progress(doing, of_s=wait_s) as progress:
         while True:
             try:
-                await client.promote_member(node_id, incarnation=incarnation, reason=reason)
+                await change()
             except ChangeRefused as refused:
-                if refused.cause != "behind" or time.monotonic() >= until:
+                if refused.cause != cause or time.monotonic() >= until:
                     raise
                 progress.detail = refused.why
             else:

@@ -182,21 +182,12 @@ def test_a_full_disk_costs_the_fetched_segment_only() -> None:
     """No room for the smaller note: the segment is thrown away, and the node goes on."""
     disk = sim_disk()
     log, _ = with_gap(disk)
-    wanted, before = next(gaps_to_fill(disk)), finished_files(disk)
+    (*_, wanted), before = gaps_to_fill(disk), finished_files(disk)
     fetch(disk, wanted.gap.last)
     disk.capacity = 0
 
     assert log.fill(wanted.gap.first) is None
     assert (finished_files(disk), FETCHED in disk.list()) == (before, False)
-
-
-def test_a_gap_where_the_chain_began_anew_is_not_asked_for() -> None:
-    """No hash on this node says what would belong there."""
-    disk = sim_disk()
-    audit_on(disk).append(records()[:40])
-    audit_on(disk, snapshot_index=100, state=None).append(records()[100:])
-
-    assert (len(report_of(disk).gaps), list(gaps_to_fill(disk))) == (1, [])
 
 
 # what a peer gives

@@ -182,7 +182,8 @@ def test_a_node_that_gets_a_snapshot_notes_a_gap_and_goes_on_alike() -> None:
 
     report = report_of(disk)
     assert problems(report) == []
-    [(first, last, reason)] = report.gaps
+    [(first, before, reason), (open_first, last, _)] = report.gaps
+    assert open_first == before + 1
     mine, theirs = finished_files(disk), twin_files()
     segments = {name: data for name, data in mine.items() if name.endswith(".seg")}
     assert (first <= 41, last >= 150, reason) == (True, True, "snapshot")
@@ -210,7 +211,7 @@ def test_a_gap_is_noted_also_if_the_node_dies_before_it_is() -> None:
     audit_on(disk, snapshot_index=150, state=state).append(records()[150:])
 
     report = report_of(disk)
-    assert (problems(report), [reason for _, _, reason in report.gaps]) == ([], ["snapshot"])
+    assert (problems(report), [reason for _, _, reason in report.gaps]) == ([], 2 * ["snapshot"])
     assert report.digest == report_of(_twin_disk()).digest
 
 
@@ -298,7 +299,7 @@ def test_a_full_disk_costs_audit_and_no_lock() -> None:
 
 
 def test_the_age_of_gaps_in_a_row_is_that_of_the_segment_behind_them() -> None:
-    """Two snapshots installed before a segment is finished leave two consecutive gaps; looking up their age must terminate."""
+    """Two snapshots installed before a segment is finished leave consecutive gaps; looking up their age must terminate."""
     disk = sim_disk()
     log = audit_on(disk)
     for index in (100, 190):
@@ -312,5 +313,5 @@ def test_the_age_of_gaps_in_a_row_is_that_of_the_segment_behind_them() -> None:
     report = report_of(disk)
     assert (problems(report), [(first, reason) for first, _, reason in report.gaps]) == (
         [],
-        [(1, "snapshot"), (111, "snapshot")],
+        [(1, "snapshot"), (93, "snapshot"), (111, "snapshot")],
     )

@@ -273,4 +273,5 @@ def test_what_a_snapshot_skipped_is_said_before_its_gap_is_noted() -> None:
     log.install(snapshot_index=36, state=other.checkpoint())
     log.show()
 
-    assert said(report_of(disk)) == ([], (1, 34), 36)
+    assert said(report_of(disk)) == ([], (21, 34), 36)
+    assert report_of(disk).gaps == [(1, 20, "snapshot")]

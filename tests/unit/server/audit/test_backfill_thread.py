@@ -9,13 +9,15 @@ from unittest.mock import Mock
 import pytest
 
 from raftlock.audit import RetentionPolicy
-from raftlock.audit.segments.backfill import Part, read_part
+from raftlock.audit.segments.backfill import Part, read_block, read_part
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.retention import FETCHED, AuditUsage
 from raftlock.audit.segments.verify import verify
+from raftlock.replica.audit.jobs import AuditRunner
 from raftlock.replica.audit.query_jobs import PartJob, RecordsRunner
-from raftlock.replica.handshake import AuditAsk, Callee, judge_ask
+from raftlock.replica.handshake import AuditAsk, AuditBlockAsk, Callee, judge_ask
 from raftlock.server.audit import backfill as gaps
+from raftlock.server.audit import backfill_thread
 from raftlock.server.audit.backfill import Backfiller, BackfillView
 from raftlock.storage import OsDisk
 from raftlock_wire.ids import NodeId
@@ -29,7 +31,6 @@ class Lacking:
     """A node with a gap, and two others, of which each may have what is missing."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(gaps.limits, "AUDIT_PART_SIZE_MAX", 400)
         monkeypatch.setattr("raftlock.audit.segments.backfill.AUDIT_PART_SIZE_MAX", 400)
         self.folder = folder
         other = audit_on(sim_disk())
@@ -49,7 +50,8 @@ class Lacking:
             cluster_id=CLUSTER,
             keep=RetentionPolicy(),
             ask=self.ask,
-            fill=self.log.fill,
+            ask_block=lambda *asked: self.ask(*asked, read=read_block),
+            fill=AuditRunner(self.log).run,
             throttle=self.rest,
         )
 
@@ -57,13 +59,13 @@ class Lacking:
         """Count what sets the pace."""
         self.rested += size
 
-    def ask(self, peer: int, first: int, last: int, offset: int) -> Part:
+    def ask(self, peer: int, first: int, last: int, offset: int, read: Any = read_part) -> Part:
         """Answer as a member does."""
         self.asked += 1
         if peer in self.lost:
             raise ConnectionError
-        part = read_part(self.has[peer], first, last, offset)  # type: ignore[arg-type]
-        if offset and self.wrong.get(peer):
+        part = read(self.has[peer], first, last, offset)
+        if (offset or read is read_block) and part.data and self.wrong.get(peer):
             data = bytearray(part.data)
             data[len(data) // 2] ^= self.wrong[peer]
             return part._replace(data=bytes(data))
@@ -143,6 +145,16 @@ def test_what_the_others_still_have_is_fetched(node: Lacking) -> None:
     assert (report.damages, len(report.gaps)) == ([], 1)
 
 
+def test_a_gap_where_the_chain_began_anew_is_not_filled(node: Lacking) -> None:
+    """No hash on this node says what would belong there."""
+    audit_on(node.has[2]).append(records())
+    for path in node.folder.iterdir():
+        path.unlink()
+    node.log = audit_on(OsDisk(node.folder), snapshot_index=150)  # type: ignore[arg-type]
+
+    assert (node.log.kept.gaps, node.fill_up(), node.filler.refused) == (1, 0, 0)
+
+
 def test_a_disk_with_little_room_takes_nothing_in(
     node: Lacking, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +206,10 @@ CALLEE = Callee(NodeId(1), f"{1:032x}", "c", FIRST, FIRST)
         (ASK._replace(first=-1), "bad_frame"),
         (ASK._replace(last=10**20), "bad_frame"),
         (ASK._replace(offset=-1), "bad_frame"),
+        (AuditBlockAsk(*ASK[:4], 7, 1, 0), None),
+        (AuditBlockAsk(*ASK[:4], 7, 1, 0)._replace(from_id=NodeId(9)), "not_member"),
+        (AuditBlockAsk(*ASK[:4], 7, -1, 0), "bad_frame"),
+        (AuditBlockAsk(*ASK[:4], 10**20, 1, 0), "bad_frame"),
         (ASK._replace(offset=1 << 62), "bad_frame"),
     ],
 )
@@ -228,20 +244,21 @@ def test_a_node_ends_while_a_name_is_looked_up(
         raise OSError("no answer")
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    monkeypatch.setattr(gaps, "POLL_EVERY_S", 0.01)
-    monkeypatch.setattr(gaps, "ASK_TIMEOUT_S", 0.1)
-    filling = gaps.BackfillThread(
+    monkeypatch.setattr(backfill_thread, "POLL_EVERY_S", 0.01)
+    monkeypatch.setattr(backfill_thread, "ASK_TIMEOUT_S", 0.1)
+    filling = backfill_thread.BackfillThread(
         tmp_path,
-        make_request=lambda first, last, offset: AuditAsk(
-            NodeId(1), "1", NodeId(0), "c", first, last, offset
-        ),
+        node_id=NodeId(1),
+        incarnation="1",
         cluster_id="c",
         keep=RetentionPolicy(),
         view=lambda: BackfillView(AuditUsage(gaps=1), {NodeId(2): "n2:7411"}),
         submit=Mock(),
         tls=lambda: None,
     )
-    monkeypatch.setattr(filling.filler, "step", lambda _: filling._ask(2, 0, 1, 0).size > 0)
+    monkeypatch.setattr(
+        filling.filler, "step", lambda _: filling._ask(AuditAsk, 2, 0, 1, 0).size > 0
+    )
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
     filling.start()
     asked.wait(60)
