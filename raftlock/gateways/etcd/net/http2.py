@@ -8,11 +8,10 @@ import ngh2
 
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
+from raftlock.gateways.etcd.net.authority import AuthorityFilter
 from raftlock.gateways.etcd.net.calls import Api
 from raftlock.gateways.etcd.net.connection import Connection, Port
 from raftlock.gateways.etcd.net.exchange import Exchange, Headers
-
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 _CONFIGURATION = ngh2.Configuration(
     # The window opens only as handlers read.
@@ -27,6 +26,15 @@ _SETTINGS = {
     ngh2.Setting.INITIAL_WINDOW_SIZE: limits.STREAM_WINDOW_SIZE,
     ngh2.Setting.MAX_HEADER_LIST_SIZE: limits.HEADERS_SIZE_MAX,
 }
+
+
+def _accepts(data: bytes) -> bool:
+    """Return whether a connection with this input would have a request."""
+    session = ngh2.Connection(ngh2.Role.SERVER)
+    session.initiate_connection()
+    with contextlib.suppress(ngh2.NGH2Error):
+        session.receive_data(data)
+    return ngh2.RequestReceived in map(type, session.events())
 
 
 class Http2Connection(Connection):
@@ -53,6 +61,7 @@ class Http2Connection(Connection):
         """Streams whose response has ended before their request."""
         self.writing_paused = False
         self._unparsed = b""
+        self._authority = AuthorityFilter(_accepts)
         self._greeted = False
         self._flush_is_due = False
 
@@ -91,7 +100,7 @@ class Http2Connection(Connection):
             return
         try:
             window_size = self.session.local_window_size
-            self.session.receive_data(data)
+            self.session.receive_data(self._authority.filtered(data))
         except ngh2.NGH2Error as error:
             self._break(error)
             return

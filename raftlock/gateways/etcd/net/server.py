@@ -6,11 +6,12 @@ from dataclasses import dataclass
 from typing import Protocol, cast
 
 from raftlock.gateways.etcd.net import limits
+from raftlock.gateways.etcd.net.authority import PREFACE
 from raftlock.gateways.etcd.net.calls import Api, Calls
 from raftlock.gateways.etcd.net.connection import Connection, Port
 from raftlock.gateways.etcd.net.grpc_api import GrpcApi, is_grpc
 from raftlock.gateways.etcd.net.http1 import Http1Connection
-from raftlock.gateways.etcd.net.http2 import PREFACE, Http2Connection, Http2Stream
+from raftlock.gateways.etcd.net.http2 import Http2Connection, Http2Stream
 from raftlock.gateways.etcd.net.json_api import JsonApi
 from raftlock.gateways.etcd.net.memory import Memory
 from raftlock.gateways.etcd.rpc import Services

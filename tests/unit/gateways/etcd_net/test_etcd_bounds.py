@@ -8,7 +8,7 @@ import ngh2
 import pytest
 
 from raftlock.gateways.etcd.net import limits
-from raftlock.gateways.etcd.net.http2 import PREFACE
+from raftlock.gateways.etcd.net.authority import PREFACE
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from tests.unit.gateways.etcd_net.toys import Toys, prefixed, until
 
