@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -16,6 +17,12 @@ _MARK = re.compile(rb'[][{}",\\]')
 _NOT_SPACE = re.compile(rb"[^ \t\r\n]")
 _BASE64 = re.compile(r"[A-Za-z0-9+/_\r\n-]*+[=\r\n]*+")
 """Either alphabet, with or without padding and line breaks."""
+_INTEGER = re.compile(r"[+-]?\d++")
+_ROUNDED_FROM = 10**14
+"""Lua's encoders write 14 digits, and revisions and lease IDs have 16."""
+_DOUBLE_INTEGER_MAX = 2**53
+_WATCH_START = "raftlock.etcd.WatchCreateRequest.start_revision"
+_decode_json = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class Splitter:
@@ -72,28 +79,59 @@ def decode[M: Message](message_type: type[M], text: bytes) -> M:
     """Parse one object that a Splitter returned. Unknown fields are ignored. Raise RpcError."""
     message = message_type()
     try:
-        fields = msgspec.json.decode(text)
-        _check(message.DESCRIPTOR, fields)
+        fields = _checked(message.DESCRIPTOR, _decode_json(text))
         return json_format.ParseDict(fields, message, ignore_unknown_fields=True)
     except (msgspec.DecodeError, UnicodeError, json_format.ParseError) as error:
         raise _malformed(f"{error!s:.200}") from None
+    except ArithmeticError:
+        raise _malformed("a number is malformed or out of range") from None
 
 
-def _check(descriptor: Any, fields: object) -> None:
-    """Refuse what json_format would misread: it skips characters that are not base64, and takes a list for a message."""
+def _checked(descriptor: Any, fields: object) -> dict[str, Any]:
+    """Return the known fields of a message. Refuse what json_format would misread or skip."""
     if not isinstance(fields, dict):
         raise _malformed(f"a {descriptor.name} must be a JSON object")
+    known: dict[str, Any] = {}
     for field in descriptor.fields:
         for name in {field.name, field.json_name}:
-            if (value := fields.get(name)) is None:
-                continue
-            for item in value if field.is_repeated and isinstance(value, list) else (value,):
-                if field.type == field.TYPE_MESSAGE:
-                    _check(field.message_type, item)
-                elif field.type == field.TYPE_BYTES and not (
-                    isinstance(item, str) and _BASE64.fullmatch(item)
-                ):
-                    raise _malformed(f"the field {name} must be a string in base64")
+            value = fields.get(name)
+            if field.is_repeated and isinstance(value, list):
+                known[name] = [_checked_value(field, item) for item in value]
+            elif value is not None:
+                known[name] = _checked_value(field, value)
+    return known
+
+
+def _checked_value(field: Any, value: object) -> object:
+    match field.type, value:
+        case field.TYPE_MESSAGE, _:
+            return _checked(field.message_type, value)
+        case field.TYPE_BYTES, _ if not (isinstance(value, str) and _BASE64.fullmatch(value)):
+            raise _malformed(f"the field {field.name} must be a string in base64")
+        case field.TYPE_ENUM, str() as name if not _INTEGER.fullmatch(name):
+            if name not in (names := field.enum_type.values_by_name):
+                raise _malformed(f"the field {field.name} must be one of {', '.join(names)}")
+        case field.TYPE_INT64 | field.TYPE_UINT64 | field.TYPE_ENUM, (str() | Decimal()) as number:
+            if isinstance(number, Decimal) or not _INTEGER.fullmatch(number):
+                return _integer(field, Decimal(number))
+    return value
+
+
+def _integer(field: Any, number: Decimal) -> int:
+    """Return the integer that was written with a point or an exponent, unless digits may be missing."""
+    if not number.is_finite() or number != number.to_integral_value():
+        raise _malformed(f"the field {field.name} must be an integer")
+    if abs(number) < _DOUBLE_INTEGER_MAX:
+        missing_digits = int(number.as_tuple().exponent)
+        if abs(number) < _ROUNDED_FROM or missing_digits <= 0:
+            return int(number)
+        if field.full_name == _WATCH_START:
+            # The earliest revision that rounds to it. The watch may repeat events, but misses none.
+            return int(number - 5 * 10 ** (missing_digits - 1))
+    raise _malformed(
+        f"raftlock: the field {field.name} is {number!s:.40}, which may have been rounded;"
+        " send it as the string of digits that you received"
+    )
 
 
 async def to_fields(message: Message) -> dict[str, Any]:
