@@ -40,6 +40,9 @@ class Failure(Enum):
     NO_LEADER = Code.UNAVAILABLE, "etcdserver: no leader"
     TIMED_OUT = Code.UNAVAILABLE, "etcdserver: request timed out"
 
+    LEARNER = Code.FAILED_PRECONDITION, "etcdserver: rpc not supported for learner"
+    UNKNOWN_SERVICE = Code.NOT_FOUND, "unknown service"
+
     SESSION_EXPIRED = Code.UNKNOWN, "mutex: session is expired"
     NOT_ELECTED = Code.UNKNOWN, "election: not leader"
     NOBODY_ELECTED = Code.UNKNOWN, "election: no leader"

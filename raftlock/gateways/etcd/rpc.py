@@ -117,15 +117,18 @@ class Streaming[Request: Message]:
     handler: Callable[[Call, Stream[Request, Any]], Coroutine[Any, Any, None]]
 
 
+type Query = Mapping[str, Sequence[str]]
+"""The values of each parameter."""
+type PageAnswer = tuple[int, Mapping[str, object] | str]
+"""The HTTP status, and a JSON object or plain text."""
+
+
 @dataclass(frozen=True, slots=True)
 class Page:
     """A GET outside the RPCs, such as `/health`."""
 
     path: str
-    handler: Callable[
-        [Call, Mapping[str, str]], Coroutine[Any, Any, tuple[int, Mapping[str, object]]]
-    ]
-    """Takes the query's parameters, and returns the HTTP status and the JSON object."""
+    handler: Callable[[Call, Query], Coroutine[Any, Any, PageAnswer]]
 
 
 type Method = Unary[Any] | Streaming[Any]

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qs
 
 from google.protobuf.message import Message
 from msgspec.json import encode
@@ -16,6 +16,7 @@ from raftlock.gateways.http.hosts import HostCheck
 from raftlock.transport.hosts import ip_of
 
 JSON = "application/json"
+TEXT = "text/plain"
 PREFIXES = (b"/v3/", b"/v3beta/")
 HTTP_STATUS = {
     Code.CANCELLED: 499,
@@ -65,6 +66,9 @@ class JsonApi:
         exchange.hold(len(query))
         if verb == b"HEAD":
             await exchange.respond(405, JSON, b"")
+        elif verb == b"OPTIONS":
+            # HAProxy's default check. Without CORS headers, it allows a web page nothing.
+            await exchange.respond(200, TEXT, b"")
         elif verb == b"GET" and path in self._pages:
             await _serve_page(self._pages[path], exchange, query)
         elif verb == b"POST" and (method := self._methods.get(path)):
@@ -110,9 +114,12 @@ class JsonApi:
 
 
 async def _serve_page(page: Page, exchange: Exchange, query: bytes) -> None:
-    parameters = dict(parse_qsl(query.decode(errors="replace"), keep_blank_values=True))
-    status, fields = await page.handler(exchange.begin_call(), parameters)
-    await exchange.respond(status, JSON, encode(fields))
+    parameters = parse_qs(query.decode(errors="replace"), keep_blank_values=True)
+    status, body = await page.handler(exchange.begin_call(), parameters)
+    if isinstance(body, str):
+        await exchange.respond(status, TEXT, body.encode())
+    else:
+        await exchange.respond(status, JSON, encode(body))
 
 
 async def _serve_unary(method: Unary[Any], exchange: Exchange) -> None:

@@ -7,6 +7,7 @@ from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Method, Page, Services, Streaming, Unary
 from raftlock.gateways.etcd.services.cluster import ClusterService
 from raftlock.gateways.etcd.services.contenders import Contenders
+from raftlock.gateways.etcd.services.health import HealthService
 from raftlock.gateways.etcd.services.kv import KvService
 from raftlock.gateways.etcd.services.leases import LeaseService
 from raftlock.gateways.etcd.services.locks import ElectionService, LockService
@@ -35,6 +36,7 @@ class EtcdServices:
         self.locks = LockService(upstream, headers, self._contenders)
         self.elections = ElectionService(upstream, headers, self._contenders)
         self.cluster = ClusterService(upstream, headers, order, members)
+        self.health = HealthService(upstream, self.cluster)
 
     def declare(self) -> Services:
         """Return what the port serves."""
@@ -73,11 +75,12 @@ class EtcdServices:
             Unary("/etcdserverpb.Maintenance/Alarm", ("maintenance/alarm",), pb.AlarmRequest, cluster.alarm),
             Unary("/etcdserverpb.Cluster/MemberList", ("cluster/member/list",), pb.MemberListRequest, cluster.member_list),
             Unary("/etcdserverpb.Auth/Authenticate", ("auth/authenticate",), pb.AuthenticateRequest, cluster.authenticate),
+
+            Unary("/grpc.health.v1.Health/Check", (), pb.HealthCheckRequest, self.health.check),
+            Streaming("/grpc.health.v1.Health/Watch", (), pb.HealthCheckRequest, self.health.watch),
         ]
         # fmt: on
-        return Services(
-            methods, [Page("/version", cluster.version), Page("/health", cluster.health)]
-        )
+        return Services(methods, [Page("/version", cluster.version), *self.health.pages()])
 
     async def close(self) -> None:
         """Let cancelled calls withdraw their keys, and disconnect. Call it once all calls have ended."""

@@ -1,4 +1,4 @@
-"""What clients ask about the cluster itself: its status, members and health, and their own token."""
+"""What clients ask about the cluster itself: its status and members, and their own token."""
 
 from collections.abc import Mapping
 from http import HTTPStatus
@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.order import Members, Order
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-from raftlock.gateways.etcd.rpc import Call, RpcError
+from raftlock.gateways.etcd.rpc import Call, PageAnswer, Query, RpcError
 from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
 from raftlock.replica.admission.classify import DISK_FULL
@@ -18,8 +18,8 @@ from raftlock_wire.requests import NodeStatus
 ETCD_VERSION = "3.6.0"
 """Clients choose their API by it. Go's may refuse a server more than one minor version behind its own,
 and 3.7 would promise RangeStream."""
-
-type _Page = tuple[int, Mapping[str, object]]
+DB_SIZE_MIN = 4_096
+"""etcd's database is never empty, and etcdctl divides by its size."""
 
 
 class ClusterService:
@@ -42,7 +42,7 @@ class ClusterService:
         if call.requires_leader:
             await self._upstream.read_serializable(call, NOTHING)
         status = await self._node_status(call)
-        size = int(status.get("key_space_size", 0))
+        size = max(int(status.get("key_space_size", 0)), DB_SIZE_MIN)
         return pb.StatusResponse(
             header=self._headers.latest(),
             version=ETCD_VERSION,
@@ -100,18 +100,6 @@ class ClusterService:
             raise
         return pb.AuthenticateResponse(header=self._headers.latest(), token=request.password)
 
-    async def version(self, _call: Call, _query: Mapping[str, str]) -> _Page:
+    async def version(self, _call: Call, _query: Query) -> PageAnswer:
         """GET /version."""
         return HTTPStatus.OK, {"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION}
-
-    async def health(self, call: Call, query: Mapping[str, str]) -> _Page:
-        """GET /health: whether a read succeeds. With `serializable=true` that needs no leader."""
-        is_local = query.get("serializable") == "true"
-        read = self._upstream.read_serializable if is_local else self._upstream.read
-        try:
-            await read(replace(call, token=None, requires_leader=not is_local), NOTHING)
-        except RpcError as error:
-            is_leaderless = Failure.NO_LEADER.matches(error)
-            reason = "RAFT NO LEADER" if is_leaderless else f"RANGE ERROR:{error.text}"
-            return HTTPStatus.SERVICE_UNAVAILABLE, {"health": "false", "reason": reason}
-        return HTTPStatus.OK, {"health": "true", "reason": ""}

@@ -76,7 +76,7 @@ async def test_pages_and_unknown_paths(client):
     health = await client.post("/health?serializable=true", verb="GET")
     unknown = await client.post("/v3/auth/user/add")
 
-    assert health == (503, {"health": "false", "serializable": "true"})
+    assert health == (503, {"health": "false", "serializable": ["true"]})
     assert (unknown[0], unknown[1]["code"]) == (501, 12)
     assert "does not implement '/v3/auth/user/add'" in unknown[1]["message"]
     assert (await client.post("/v3/kv/put", verb="GET"))[0] == 501
@@ -97,6 +97,10 @@ async def test_pages_and_unknown_paths(client):
         b'{"key": 1}',
         b'{"lease": "x"}',
         b'{"lease": 1.5}',
+        b'{"lease": "NaN"}',
+        b'{"lease": 1e999999999}',
+        b'{"lease": 1e99999999999999999999}',
+        b'{"prev_kv": 1.0}',
         b'{"lease": 9223372036854775808}',
         b'{"prev_kv": "true"}',
     ],
@@ -106,6 +110,61 @@ async def test_a_malformed_request_is_not_guessed_at(toys, client, body):
 
     assert (status, error["code"], toys.calls) == (400, 3, [])
     assert (await client.post("/v3/kv/put"))[0] == 200
+
+
+@pytest.mark.parametrize(
+    "number",
+    ["1.799524289665e+15", '"1.799524289665e+15"', "1.79952E15", "-1.8e15", "9007199254740994.0"],
+)
+def test_no_field_uses_a_number_that_may_have_been_rounded(number):
+    messages = pb.DESCRIPTOR.message_types_by_name
+    fields = [
+        (getattr(pb, name), field.name)
+        for name, message in messages.items()
+        for field in message.fields
+        if field.type in (field.TYPE_INT64, field.TYPE_UINT64) and field.name != "start_revision"
+    ]
+    assert (pb.Compare, "mod_revision") in fields
+    for message, name in fields:
+        with pytest.raises(RpcError, match=f"{name} is .* may have been rounded"):
+            json_codec.decode(message, f'{{"{name}": {number}}}'.encode())
+
+
+@pytest.mark.parametrize(
+    ("number", "lease"),
+    [
+        ("10.0", 10),
+        ("1e3", 1_000),
+        ("1799524289664951.0", 1799524289664951),
+        ("1.799524289664951e15", 1799524289664951),
+        ("9223372036854775807", 2**63 - 1),
+    ],
+)
+def test_a_number_with_all_its_digits_may_have_any_form(number, lease):
+    assert json_codec.decode(pb.PutRequest, f'{{"lease": {number}}}'.encode()).lease == lease
+
+
+@pytest.mark.parametrize("digits", [6, 14, 15])
+def test_a_watch_from_a_rounded_revision_starts_no_later_than_that_revision(digits):
+    for revision in range(1799524289664940, 1799524289665160):
+        text = f'{{"create_request": {{"start_revision": {revision:.{digits - 1}e}}}}}'
+        request = json_codec.decode(pb.WatchRequest, text.encode())
+        assert 0 <= revision - request.create_request.start_revision <= 10 ** (16 - digits)
+
+
+async def test_an_unknown_name_of_an_option_is_refused(toys, client):
+    status, error = await client.post("/v3/kv/txn", {"compare": [{"target": "create"}]})
+
+    assert (status, toys.requests) == (400, [])
+    assert error["message"] == "the field target must be one of VERSION, CREATE, MOD, VALUE, LEASE"
+
+
+async def test_a_message_too_large_to_convert_ends_its_stream_with_the_remedy(client, monkeypatch):
+    monkeypatch.setattr(limits, "JSON_RESPONSE_SIZE_MAX", 1_000)
+
+    status, error = await client.post("/v3/flood", {"limit": 2, "revision": 600})
+
+    assert (status, error["message"].endswith("watch with fragment")) == (429, True)
 
 
 async def test_requests_that_are_costly_to_parse_are_refused(client):

@@ -117,8 +117,6 @@ async def test_a_node_that_is_cut_off_still_serves_serializable_reads_and_its_st
     cluster = rig.follower.cluster
     status = await cluster.status(CALL, pb.StatusRequest())
     assert (status.leader, list(status.errors)) == (0, ["etcdserver: no leader"])
-    assert await cluster.health(CALL, {}) == (503, {"health": "false", "reason": "RAFT NO LEADER"})
-    assert (await cluster.health(CALL, {"serializable": "true"}))[0] == 200
     members = pb.MemberListRequest(linearizable=True)
     await fails(cluster.member_list(NEEDS_LEADER, members), Failure.NO_LEADER)
 
