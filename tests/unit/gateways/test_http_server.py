@@ -261,6 +261,7 @@ async def test_a_node_that_is_being_stopped_is_not_ready(
         ready=True,
         serving=True,
         placement=None,
+        is_unconfirmed=False,
         raft=SimpleNamespace(leader_id=1),
         table=SimpleNamespace(refuses_ms=0),
     )
@@ -278,6 +279,7 @@ async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Se
     raft = SimpleNamespace(leader_id=1)
     replica = SimpleNamespace(
         placement=None,
+        is_unconfirmed=False,
         ready=True,
         serving=False,
         raft=raft,
