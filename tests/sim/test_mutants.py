@@ -9,11 +9,13 @@ from raftlock.testing.mutants import (
     answer_bugs,
     claim_bugs,
     client_bugs,
+    derived_bugs,
     disk_bugs,
     key_bugs,
     lease_bugs,
     member_bugs,
     raft_bugs,
+    shard_bugs,
     table_bugs,
     version_bugs,
 )
@@ -44,6 +46,8 @@ def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
         answer_bugs,
         claim_bugs,
         key_bugs,
+        shard_bugs,
+        derived_bugs,
     )
     names = [mutant.name for module in modules for mutant in module.BUGS]
 

@@ -4,6 +4,7 @@ from raftlock.testing.mutants import (
     answer_bugs,
     claim_bugs,
     client_bugs,
+    derived_bugs,
     disk_bugs,
     key_bugs,
     lease_bugs,
@@ -29,6 +30,7 @@ BUGS: dict[str, Mutant] = {
         claim_bugs,
         key_bugs,
         shard_bugs,
+        derived_bugs,
     )
     for mutant in module.BUGS
 }
