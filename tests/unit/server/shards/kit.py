@@ -38,7 +38,9 @@ class Member:
     def step(self):
         step = decide(self.report(), self.heard)
         if isinstance(step, SetShards):
+            before = self.place
             self.apply(step)
+            assert self.place != before, "a command that changes nothing would be proposed for ever"
         self.is_confirmed |= isinstance(step, Confirm)
         return step
 
@@ -51,5 +53,5 @@ def settle(members):
     return members
 
 
-def formed(count=COUNT):
-    return settle([Member(name, n, count=count) for n, name in enumerate("abcde"[:count])])
+def formed(count=COUNT, names="abcde"):
+    return settle([Member(name, n, count=count) for n, name in enumerate(names[:count])])

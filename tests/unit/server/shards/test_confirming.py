@@ -48,6 +48,18 @@ def test_a_follower_confirms_nothing_because_it_may_lag():
     assert first.step().why == "unconfirmed"
 
 
+def test_a_shard_does_not_confirm_a_cluster_that_it_has_not_heard_of():
+    recorder, _, unaware = formed()
+    new = Member("new", 1)
+    recorder.apply(ReplaceShard(1, 1, "b", "new", "lost"))
+    new.heard = {0: recorder.report()}
+    new.step()
+    new.heard = {2: unaware.report()}
+    new.step()
+
+    assert "shard 2: it does not list the same clusters" in new.step().detail
+
+
 def test_a_shard_of_an_older_release_counts_as_unconfirmed():
     first, *others = formed()
     first.restart()

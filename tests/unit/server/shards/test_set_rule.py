@@ -79,6 +79,23 @@ def test_every_mix_of_recovered_and_empty_clusters_waits_for_its_predecessors(co
         ]
         assert [joined[member] for member in members] == expected, waits
         assert len({member.place.set_id for member in members}) == 1
+        generations = [int(ms is None and not is_new) for ms in waits]
+        assert [shard.generation for shard in members[0].place.shards] == generations
+
+
+@pytest.mark.parametrize(("count", "other_count"), list(product([2, 3, 4], repeat=2)))
+def test_another_set_changes_nothing_in_a_shard_or_in_a_new_cluster(count, other_count):
+    strangers = formed(other_count, "wxyz")
+    strangers[0].apply(ReplaceShard(1, 1, "x", "newer", "lost"))
+    for number, heard_as, stranger in product(range(count), range(count), strangers):
+        for member in (formed(count)[number], Member("new", number, count=count)):
+            before = member.place
+            member.restart()
+            member.heard = {heard_as: stranger.report()} if heard_as != number else {}
+
+            member.step()
+
+            assert (member.place, member.is_confirmed) == (before, False)
 
 
 @pytest.mark.parametrize("count", [2, 3, 4])
