@@ -29,6 +29,7 @@ from raftlock.client.locking.acquiring import Acquiring
 from raftlock.client.locking.blocks import Holding
 from raftlock.client.locking.lock import Lock, Reentry
 from raftlock.client.locking.nesting import Caller, Nesting, current_caller
+from raftlock.client.locking.running import Blocks
 from raftlock.client.locking.terms import Names, Options, Terms, terms
 from raftlock.client.net.connection import fetch_status
 from raftlock.client.net.pending_calls import PendingCall, PendingCalls
@@ -73,6 +74,8 @@ class AsyncClient(Acquiring):
     _loop: asyncio.AbstractEventLoop | None = None
     """The loop that the client was started on."""
     _closing: asyncio.Task[None] | None = None
+    _lingering: asyncio.Task[None] | None = None
+    """The rest of the closing, which waits for running blocks."""
     _watches: Watches | None = None
     _whole: AsyncClient | None = None
     """In a result of `shard`: the client that it stands for, whose attributes above count."""
@@ -121,6 +124,7 @@ class AsyncClient(Acquiring):
         self._router = Router(addresses, session_ttl_ms, tls, access_key)
         self._session_ttl_ms = session_ttl_ms
         self._nesting = Nesting()
+        self.blocks = Blocks()
         self._waiting = PendingCalls()
 
     @classmethod
@@ -180,28 +184,47 @@ class AsyncClient(Acquiring):
 
         A lock whose `min_hold` is not over stays taken until it is.
 
-        Locks that could not be released by then are left to expire. A block that still holds a lock
-        is cancelled and raises LockLost.
+        Locks that could not be released by then are left to expire. A running block is cancelled
+        and raises LockLost, but its lock is renewed until the block has ended.
         """
+        loop, timeout_s = asyncio.get_running_loop(), arguments.seconds(timeout)
+        end_s = loop.time() + timeout_s
+        if lingering := await self.release_unused(timeout_s):
+            await asyncio.wait({lingering}, timeout=end_s - loop.time())
+
+    async def release_unused(self, timeout_s: float) -> asyncio.Task[None] | None:
+        """Internal: close as far as running blocks allow. Return the task that does the rest, if any."""
         whole = self._whole or self
         if whole._closing is None:
             self._check_loop()
-            whole._closing = whole._begin_close(arguments.seconds(timeout))
+            whole._closing = whole._begin_close(timeout_s)
         # Shielded, because closing cancels the caller if it is inside a lock's block.
         await asyncio.shield(whole._closing)
+        return whole._lingering
 
     def _begin_close(self, timeout_s: float) -> asyncio.Task[None]:
         self._closing = asyncio.get_running_loop().create_task(self._close(timeout_s))
         return self._closing
 
     async def _close(self, timeout_s: float) -> None:
+        in_use = self.blocks.close()
         try:
-            await self._router.release_all(timeout_s)
+            await self._router.release_all(timeout_s, in_use)
+            if in_use:
+                self._lingering = asyncio.create_task(self._close_after_blocks(timeout_s))
         finally:
             if self._watches is not None:
                 self._watches.close()
-            await self._router.stop()
+            if self._lingering is None:
+                await self._router.stop()
             self._waiting.close()
+
+    async def _close_after_blocks(self, timeout_s: float) -> None:
+        try:
+            await self.blocks.ended()
+            await self._router.release_all(max(timeout_s, CLOSE_TIMEOUT_S), ())
+        finally:
+            await self._router.stop()
 
     # Locks
 
@@ -242,7 +265,8 @@ class AsyncClient(Acquiring):
         self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
     ) -> Lock | AcquireResult:
         """Like `acquire`, including `wait`, but return an `AcquireResult` instead of None or `Deadlock`."""
-        return await self.take(terms(resource, False, renew, **options), current_caller())
+        wanted = terms(resource, False, renew, **options)
+        return await self.take(wanted, current_caller(wanted))
 
     async def take(
         self, wanted: Terms, caller: Caller, kind: type[Lock] = Lock
@@ -251,8 +275,9 @@ class AsyncClient(Acquiring):
         self._check_process()
         known = self._nesting.settle(caller, wanted, wanted.owner or self._owner)
         if isinstance(known, Lock):
-            known.raise_if_lost()
-            return Reentry(self, known)
+            if not known.is_granted:
+                raise known.loss()
+            return caller.given(Reentry(self, known), wanted)
         if known is not None:
             return known
         if wanted.wait_ms is None:
@@ -262,7 +287,7 @@ class AsyncClient(Acquiring):
         if result.handle is not None:
             lock = kind(self, result.handle)
             self._nesting.enter(caller, lock, wanted)
-            return lock
+            return caller.given(lock, wanted)
         if not result.resource:
             result = replace(result, resource=wanted.claims[0][0])
         return result if wanted.wait_ms == 0 else await self._with_holder(wanted, result)
@@ -275,9 +300,7 @@ class AsyncClient(Acquiring):
 
     async def release(self, lock: Lock) -> None:
         """Release a lock, as `lock.release()` does."""
-        if isinstance(lock, Reentry):
-            lock.leave()
-        else:
+        if lock.let_go():
             await self._release(lock.handle)
 
     async def _release(self, handle: Handle) -> tuple[Any, ...]:
@@ -294,14 +317,12 @@ class AsyncClient(Acquiring):
 
     def release_later(self, lock: Lock) -> None:
         """Release a lock in the background. If the client is closed, the lock is left to expire."""
-        if isinstance(lock, Reentry):
-            lock.leave()
-        else:
+        if lock.let_go():
             self._give_back(lock.handle)
 
     def _give_back(self, handle: Handle) -> None:
         self._nesting.leave(handle)
-        if self._router.started:
+        if self._router.started and handle.state is not HandleState.RELEASED:
             _release_on_channel(handle, None).link.flush()
 
     async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:

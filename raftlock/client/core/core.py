@@ -5,7 +5,7 @@ collect in `asking.outbox`, and results are delivered by callback. AsyncClient a
 drive the same object.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any
 
 from raftlock.client.core.acquire import Acquire, AcquireResult
@@ -237,12 +237,24 @@ class ClientSession:
 
         self.asking.bounded(build, answered, until_us, done, now_us)
 
-    def close(self, now_us: int) -> None:
-        """Release the locks and close the session. If no response comes, they expire."""
+    def close(self, now_us: int, in_use: Container[Handle] = ()) -> None:
+        """Release the locks and close the session. If no response comes, they expire.
+
+        The locks `in_use` stay as they are, and so does the session then, until a later call.
+        """
         self.asking.now_us = now_us
-        self.closing = True
-        self._leases.close(now_us)
-        self._sessions.close()
+        if not any(handle in in_use for handle in self.handles):
+            self.closing = True
+            self._leases.close(now_us)
+            self._sessions.close()
+            return
+        session = self._sessions.current
+        for acquire in (*self._waiting, *(session.slots.acquires if session else ())):
+            acquire.give_up(now_us)
+        for handle in self.handles:
+            if handle.renews and handle not in in_use:
+                self._leases.lose(handle, "the client was closed")
+                self._leases.release(handle, now_us)
 
     # Time
 

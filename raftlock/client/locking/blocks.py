@@ -1,12 +1,12 @@
 """What `AsyncClient.lock(...)` returns: a context manager that is also a decorator."""
 
 import functools
-import inspect
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any
 
 from raftlock.client.core.results import AcquireResult, not_acquired
+from raftlock.client.locking.decorating import finished, is_async, name_of, unfinished_kinds
 from raftlock.client.locking.lock import Lock
 from raftlock.client.locking.nesting import Caller, current_caller
 from raftlock.client.locking.terms import Terms
@@ -37,7 +37,7 @@ class Holding[Held: Lock = Lock]:
             raise RuntimeError(IN_USE)
         self._in_use = True
         try:
-            result = await self._take(self._wanted, current_caller(), self._kind)
+            result = await self._take(self._wanted, current_caller(self._wanted), self._kind)
             if isinstance(result, AcquireResult):
                 raise not_acquired(result)
             self._lock = result
@@ -66,30 +66,11 @@ class Holding[Held: Lock = Lock]:
             raise TypeError(
                 f"{name_of(function)} is not an `async def` function: decorate it with a Client's lock"
             )
+        unfinished = unfinished_kinds(function)
 
         @functools.wraps(function)
         async def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
             async with Holding(self._take, self._wanted, self._kind):
-                return await function(*args, **kwargs)
+                return finished(function, await function(*args, **kwargs), unfinished)
 
         return locked
-
-
-def is_async(function: object) -> bool:
-    """Return whether a function is a coroutine function. Raise TypeError if it cannot be locked."""
-    if inspect.isclass(function) or isinstance(function, staticmethod) or not callable(function):
-        raise TypeError(
-            f"{name_of(function)} is not a function: put the lock's decorator directly above `def`"
-        )
-    bodies = (function, type(function).__call__)
-    if any(inspect.isgeneratorfunction(b) or inspect.isasyncgenfunction(b) for b in bodies):
-        raise TypeError(
-            f"{name_of(function)} is a generator, whose body would run after the lock is released:"
-            " put a `with` block inside it"
-        )
-    return any(map(inspect.iscoroutinefunction, bodies))
-
-
-def name_of(function: object) -> str:
-    """Return a function's name, for error messages."""
-    return getattr(function, "__qualname__", None) or repr(function)

@@ -4,17 +4,22 @@ import asyncio
 import os
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import Protocol, Self
 
 from raftlock.client.arguments import Seconds
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.errors import Forcing, LockLost, RaftlockError
+from raftlock.client.locking.body import Body
+from raftlock.client.locking.generators import Generators, running_generators
+from raftlock.client.locking.running import CLOSED, Blocks
 from raftlock.client.locking.terms import Claim, claim_of
 
 
 class LockClient(Protocol):
     """What a Lock needs from its client."""
+
+    blocks: Blocks
 
     def deadline_us(self, handle: Handle) -> int:
         """Return the time until which the lock is certain to be held."""
@@ -39,6 +44,16 @@ class Lock:
     cancelled and raises LockLost.
     """
 
+    _body: Body | None = None
+    _inner: tuple[Lock, ...] = ()
+    """The re-entries that have not been released."""
+    _unwanted = False
+    """It was released, so its grant ends with the last re-entered block."""
+    _left = False
+    """It was released in time, while its grant lives on."""
+    _why_ended = ""
+    """Why it counts as lost although its grant is not."""
+
     def __init__(self, client: LockClient, handle: Handle) -> None:
         self._client = client
         self._handle = handle
@@ -48,9 +63,6 @@ class Lock:
         self._lost: asyncio.Event | None = None
         """Created on demand, because an Event is larger than the rest of the lock."""
         self._callbacks: tuple[Callable[[Lock], None], ...] = ()
-        self._body: asyncio.Task[Any] | None = None
-        self._cancelling = 0
-        self._cancelled = False
         self._listen()
 
     def _listen(self) -> None:
@@ -61,26 +73,18 @@ class Lock:
             raise RuntimeError(
                 "this lock is already in use by a `with` block, which will release it"
             )
+        generators = self.begin_block()
         if not self.held:
             # No block will run, so release now for the sake of any waiters.
             self.release_later()
             raise self.loss()
-        body = asyncio.current_task()
-        assert body is not None
-        self._body, self._cancelling = body, body.cancelling()
+        self._body = Body(generators)
         self.on_lost(Lock._stop)
         return self
 
     def _stop(self) -> None:
-        if self._body is None:
-            return
-        if self._body is asyncio.current_task():
-            # The block found the loss itself, in a late release. Cancelling it now would take
-            # effect at its next await, which may be after the block.
-            asyncio.get_running_loop().call_soon(self._stop)
-            return
-        self._cancelled = True
-        self._body.cancel()
+        if self._body is not None:
+            self._body.stop(self.loss())
 
     async def __aexit__(
         self,
@@ -91,9 +95,7 @@ class Lock:
         body, self._body = self._body, None
         assert body is not None
         # Only our own cancellation becomes LockLost. One from outside propagates.
-        outer = body.cancelling() - self._cancelled > self._cancelling
-        if self._cancelled:
-            body.uncancel()
+        outer = body.end()
         # This reads the clock: a block that stalled the loop past the deadline ends before `lost`
         # is set.
         if self.overtaken:
@@ -147,7 +149,7 @@ class Lock:
     @property
     def remaining(self) -> float:
         """Seconds until the lock is lost unless it is renewed, or 0 if it is not held."""
-        if self._handle.state is not HandleState.HELD or self._released:
+        if self._handle.state is not HandleState.HELD or self._left or self._why_ended:
             return 0.0
         return max(0.0, (self._client.deadline_us(self._handle) - client_now_us()) / 1e6)
 
@@ -179,7 +181,7 @@ class Lock:
 
     @property
     def _released(self) -> bool:
-        return self._handle.state is HandleState.RELEASED
+        return self._left or (self._handle.state is HandleState.RELEASED and not self._why_ended)
 
     @property
     def why_lost(self) -> str:
@@ -188,7 +190,7 @@ class Lock:
             return "it was released"
         if self.forcing is not None:
             return f"it was {self.forcing}"
-        return self._handle.why_lost or "its deadline passed"
+        return self._why_ended or self._handle.why_lost or "its deadline passed"
 
     def loss(self) -> LockLost:
         """Internal: return the exception that says why the lock ended."""
@@ -197,13 +199,15 @@ class Lock:
     async def release(self) -> None:
         """Release the lock. This does nothing if it was already released.
 
-        Before its `min_hold` is over, the name stays taken until then.
+        The name stays taken until its `min_hold` is over, and until re-entered blocks have ended.
 
         Raises:
             OutcomeUnknown: No node responded within `request_timeout`. The release is retried in
                 the background until the lease expires.
         """
-        if self._handle.state is HandleState.HELD or self._handle.release_owed:
+        if self._why_ended or not self.needs_release:
+            self.release_later()
+        else:
             await self._client.release(self)
 
     def release_later(self) -> None:
@@ -229,7 +233,10 @@ class Lock:
         await self._client.change_metadata(self, metadata)
 
     def _on_lost(self, handle: Handle) -> None:
-        del handle
+        for inner in self._inner:
+            inner._on_lost(handle)
+        if self._left:
+            return
         self._is_lost = True
         if self._lost is not None:
             self._lost.set()
@@ -249,28 +256,80 @@ class Lock:
         """Internal: the state that the client keeps for this lock."""
         return self._handle
 
+    @property
+    def needs_release(self) -> bool:
+        """Internal: whether the cluster has yet to be told that the grant is over."""
+        return self._handle.state is HandleState.HELD or self._handle.release_owed
+
+    @property
+    def is_granted(self) -> bool:
+        """Internal: whether this lock or one of its re-entries is held."""
+        return self.held or any(inner.held for inner in self._inner)
+
+    @property
+    def outermost(self) -> Lock:
+        """Internal: the lock that was granted, which others may have re-entered."""
+        return self
+
+    @property
+    def running_blocks(self) -> list[Generators]:
+        """Internal: for each block of this lock or of a re-entry, the generators that it is in."""
+        found = map(self._client.blocks.running.get, (self, *self._inner))
+        return [generators for generators in found if generators is not None]
+
+    def begin_block(self, generators: Generators | None = None) -> Generators:
+        """Internal: record a block, from any thread, and return its generators. Check `held` after this."""
+        blocks = self._client.blocks
+        if generators is None and (generators := blocks.running.get(self)) is None:
+            generators = running_generators()
+        blocks.running[self] = generators
+        # In this order, either `Blocks.close` sees the block or the block sees that it was called.
+        if blocks.closed and self.held and self._handle.renews:
+            self._why_ended = CLOSED
+        return generators
+
+    def let_go(self) -> bool:
+        """Internal: stop using the grant. Return whether it is now to be released."""
+        self._client.blocks.remove(self)
+        self._unwanted = True
+        if self._inner and self.running_blocks:
+            self._left = self._left or self.held
+            return False
+        return True
+
+    def end(self, why: str) -> None:
+        """Internal: report this lock and its re-entries as lost, whatever becomes of the grant."""
+        self.end_reentries(why)
+        if self.held:
+            self._why_ended = why
+        self._on_lost(self._handle)
+
+    def end_reentries(self, why: str) -> None:
+        """Internal: report the re-entries as lost."""
+        for inner in self._inner:
+            inner.end(why)
+
 
 class Reentry(Lock):
-    """A lock that was entered again. It shares the outer lock's grant, and never releases it."""
+    """A lock that was entered again. It shares the outer lock's grant."""
 
     def __init__(self, client: LockClient, outer: Lock) -> None:
         self._outer = outer
-        self._left = False
         super().__init__(client, outer.handle)
 
     def _listen(self) -> None:
-        self._outer.on_lost(self._outer_lost)
-
-    def _outer_lost(self, outer: Lock) -> None:
-        self._on_lost(outer.handle)
+        self._outer._inner += (self,)
 
     @property
-    def _released(self) -> bool:
-        return self._left or super()._released
+    def outermost(self) -> Lock:
+        """Internal: the lock that was granted."""
+        return self._outer
 
-    def leave(self) -> None:
-        """End the re-entry."""
+    def let_go(self) -> bool:
+        """Internal: end the re-entry. Return whether the outer lock's release was waiting for that."""
+        self._client.blocks.remove(self)
         # One that was lost stays lost, as a lock does that is released too late.
         self._left = self._left or self.held
         outer = self._outer
-        outer._callbacks = tuple(each for each in outer._callbacks if each != self._outer_lost)
+        outer._inner = tuple(each for each in outer._inner if each is not self)
+        return outer._unwanted and outer.let_go()

@@ -5,16 +5,18 @@ import threading
 import weakref
 from contextvars import ContextVar
 from itertools import islice
+from typing import NamedTuple
 
 from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.client.core.results import AcquireResult, deadlocked
+from raftlock.client.locking.generators import Generators, is_at_yield, running_generators
 from raftlock.client.locking.lock import Lock
 from raftlock.client.locking.terms import Terms
 from raftlock_wire.cycles import Wait
 from raftlock_wire.limits import CLAIMS_MAX
 
 
-class Caller:
+class _Identity:
     """The identity of a thread or task in one context."""
 
     __slots__ = ("runner",)
@@ -24,22 +26,49 @@ class Caller:
         self.runner = weakref.ref(runner)
 
 
-_caller: ContextVar[Caller | None] = ContextVar("raftlock caller", default=None)
+class Caller(NamedTuple):
+    """Who asks for a lock, and in which generators."""
+
+    identity: _Identity
+    generators: Generators
+
+    def given(self, lock: Lock, terms: Terms) -> Lock:
+        """Return a new lock, whose block counts as running from now on."""
+        if terms.in_block:
+            lock.begin_block(self.generators)
+        return lock
+
+    def is_inside(self, lock: Lock) -> bool:
+        """Return whether a block of its lock cannot end before its call does. A paused generator's can."""
+        return any(not around or around[0] in self.generators for around in lock.running_blocks)
+
+    def may_reenter(self, lock: Lock) -> bool:
+        """Return False if another thread or task is running the generator that its lock's block is in."""
+        innermost = (around[0] for around in lock.running_blocks if around)
+        return all(each in self.generators or is_at_yield(each) for each in innermost)
 
 
-def current_caller() -> Caller:
-    """Return the caller's identity.
+_identity: ContextVar[_Identity | None] = ContextVar("raftlock caller", default=None)
 
-    The context alone would not do, since child tasks inherit it. Nor would the thread alone: web
+
+def current_caller(terms: Terms) -> Caller:
+    """Return the caller of an acquire.
+
+    The context alone would not identify it, since child tasks inherit it. Nor would the thread alone: web
     frameworks enter a context manager on a pool's thread, and then give that thread other requests,
     each in a context of its own.
     """
     loop = asyncio._get_running_loop()
     runner = (loop and asyncio.current_task(loop)) or threading.current_thread()
-    caller = _caller.get()
-    if caller is None or caller.runner() is not runner:
-        _caller.set(caller := Caller(runner))
-    return caller
+    identity = _identity.get()
+    if identity is None or identity.runner() is not runner:
+        _identity.set(identity := _Identity(runner))
+    return Caller(identity, () if _only_asks(terms) else running_generators())
+
+
+def _only_asks(terms: Terms) -> bool:
+    """Return whether it is an `acquire` without a wait, to which enclosing blocks mean nothing."""
+    return terms.wait_ms == 0 and not (terms.in_block or terms.reentrant)
 
 
 class _Inside:
@@ -48,7 +77,7 @@ class _Inside:
     __slots__ = ("blocks", "by_name")
 
     def __init__(self) -> None:
-        self.blocks: dict[Handle, None] = {}
+        self.blocks: dict[Lock, None] = {}
         """Those of its blocks, outermost first."""
         self.by_name: dict[str, list[Lock]] = {}
         """Those of its blocks, and the results of `acquire(reentrant=True)`."""
@@ -58,31 +87,32 @@ class Nesting:
     """The open blocks of one client. Only its event loop uses it."""
 
     def __init__(self) -> None:
-        self._inside: dict[Caller, _Inside] = {}
-        self._callers: dict[Handle, Caller] = {}
+        self._inside: dict[_Identity, _Inside] = {}
+        self._grants: dict[Handle, tuple[_Identity, Lock]] = {}
 
     def enter(self, caller: Caller, lock: Lock, terms: Terms) -> None:
         """Record a new grant, if it is that of a block or may be re-entered."""
         if not (terms.in_block or terms.reentrant):
             return
         handle = lock.handle
-        self._callers[handle] = caller
-        if (inside := self._inside.get(caller)) is None:
-            inside = self._inside[caller] = _Inside()
+        self._grants[handle] = caller.identity, lock
+        if (inside := self._inside.get(caller.identity)) is None:
+            inside = self._inside[caller.identity] = _Inside()
         for resource, _, _ in handle.claims:
             inside.by_name.setdefault(resource, []).append(lock)
         if terms.in_block:
-            inside.blocks[handle] = None
+            inside.blocks[lock] = None
         else:
             # No block will end, and a lost lock need not be released.
             lock.on_lost(lambda lost: self.leave(lost.handle))
 
     def leave(self, handle: Handle) -> None:
-        """Forget a grant, if it was recorded."""
-        if (caller := self._callers.pop(handle, None)) is None:
+        """Forget a grant that is over, if it was recorded, and tell what has re-entered it."""
+        if (grant := self._grants.pop(handle, None)) is None:
             return
-        inside = self._inside[caller]
-        inside.blocks.pop(handle, None)
+        identity, outer = grant
+        inside = self._inside[identity]
+        inside.blocks.pop(outer, None)
         for resource, _, _ in handle.claims:
             locks = inside.by_name[resource]
             if len(locks) == 1:
@@ -90,31 +120,31 @@ class Nesting:
             else:
                 locks[:] = [lock for lock in locks if lock.handle is not handle]
         if not inside.by_name:
-            del self._inside[caller]
+            del self._inside[identity]
+        outer.end_reentries("the lock that it re-entered was released")
 
     def holding(self, caller: Caller, channel: object) -> tuple[tuple[str, int], ...]:
         """Return the grants of the caller's blocks on one shard: the innermost, if there are too many."""
-        if (inside := self._inside.get(caller)) is None:
+        if (inside := self._inside.get(caller.identity)) is None:
             return ()
-        here = (h for h in reversed(inside.blocks) if h.channel is channel)
+        around = (lock.handle for lock in reversed(inside.blocks) if caller.is_inside(lock))
+        here = (h for h in around if h.channel is channel)
         held = (h for h in here if h.state is HandleState.HELD and not h.frozen)
         return tuple((h.resource, h.token) for h in islice(held, CLAIMS_MAX))
 
     def settle(self, caller: Caller, terms: Terms, owner: str) -> Lock | AcquireResult | None:
         """Return the lock to re-enter, a certain deadlock, or None if the cluster must be asked."""
-        if (inside := self._inside.get(caller)) is None:
+        if (inside := self._inside.get(caller.identity)) is None or _only_asks(terms):
             return None
         if terms.reentrant:
             # A lost lock is re-entered too, to raise LockLost: a new grant would hide the gap.
             for lock in inside.by_name.get(terms.claims[0][0], ()):
-                if _covers(lock.handle.claims, terms.claims):
+                if _covers(lock.handle.claims, terms.claims) and caller.may_reenter(lock):
                     return lock
-        if terms.wait_ms == 0 and not (terms.in_block or terms.reentrant):
-            # `acquire` without a wait only asks whether the name is free.
-            return None
         for resource, weight, limit in terms.claims:
             locks = inside.by_name.get(resource, ())
-            own = [lock.handle for lock in locks if lock.handle in inside.blocks and lock.held]
+            around = (lock for lock in locks if lock in inside.blocks and caller.is_inside(lock))
+            own = [lock.handle for lock in around if lock.is_granted]
             if own and not _fits(own, resource, weight, limit):
                 covered = any(_covers(handle.claims, terms.claims) for handle in own)
                 advice = " in an enclosing block; " + (

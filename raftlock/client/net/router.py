@@ -4,12 +4,13 @@ import asyncio
 import os
 import random
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import TYPE_CHECKING, Any
 
 from raftlock.client.access_keys import AccessKey
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
+from raftlock.client.core.handles import Handle
 from raftlock.client.core.retry import REQUESTS_MAX
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, TooManyRequests, Unavailable
 from raftlock.client.net.connection import HELLO_COUNT_MIN
@@ -148,11 +149,11 @@ class Router:
             self._stopping.add(stopping)
             stopping.add_done_callback(self._stopping.discard)
 
-    async def release_all(self, timeout_s: float) -> None:
-        """Release the locks and close the sessions on all shards at once."""
+    async def release_all(self, timeout_s: float, in_use: Container[Handle]) -> None:
+        """Release the locks that are not in use, and close the sessions, on all shards at once."""
         channels = list(self.channels.values())
         for channel in channels:
-            channel.core.close(client_now_us())
+            channel.core.close(client_now_us(), in_use)
             channel.link.flush()
         loop = asyncio.get_running_loop()
         end_s = loop.time() + timeout_s

@@ -1,13 +1,13 @@
 """What `Client.lock(...)` returns: a context manager that is also a decorator."""
 
 import functools
-import inspect
 import threading
 from collections.abc import Callable
 from types import TracebackType
 
 from raftlock.client.core.results import AcquireResult, not_acquired
-from raftlock.client.locking.blocks import IN_USE, is_async, name_of
+from raftlock.client.locking.blocks import IN_USE
+from raftlock.client.locking.decorating import finished, is_async, name_of, unfinished_kinds
 from raftlock.client.locking.terms import Terms
 from raftlock.client.sync.lock import SyncLock
 
@@ -63,20 +63,15 @@ class SyncHolding[Held: SyncLock = SyncLock]:
         self, function: Callable[Arguments, Value]
     ) -> Callable[Arguments, Value]:
         """Decorate a function, so that each call takes the lock."""
-        wrong_client = (
-            f"{name_of(function)} is asynchronous: decorate it with an AsyncClient's lock"
-        )
         if is_async(function):
-            raise TypeError(wrong_client)
+            raise TypeError(
+                f"{name_of(function)} is asynchronous: decorate it with an AsyncClient's lock"
+            )
+        unfinished = unfinished_kinds(function)
 
         @functools.wraps(function)
         def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
             with SyncHolding(self._take, self._wanted, self._kind):
-                result = function(*args, **kwargs)
-            if inspect.iscoroutine(result):
-                # Another decorator hid an `async def`, whose body would run after the release.
-                result.close()
-                raise TypeError(wrong_client)
-            return result
+                return finished(function, function(*args, **kwargs), unfinished)
 
         return locked

@@ -153,7 +153,8 @@ class Client(SyncQueries):
 
         A lock whose `min_hold` is not over stays taken until it is.
 
-        Locks that could not be released by then are left to expire. It is safe to call from
+        Locks that could not be released by then are left to expire. A running block is told that
+        its lock is lost, but the lock is renewed until the block ends. It is safe to call from
         `__del__`.
         """
         if self._whole is not None:
@@ -257,7 +258,8 @@ class Client(SyncQueries):
 
     def _take(self, wanted: Terms, kind: type[SyncLock]) -> SyncLock | AcquireResult:
         engine = self._running()
-        return engine.run(partial(self._taken, engine, wanted, current_caller(), kind), _give_back)
+        caller = current_caller(wanted)
+        return engine.run(partial(self._taken, engine, wanted, caller, kind), _give_back)
 
     async def _taken(
         self, engine: Engine, wanted: Terms, caller: Caller, kind: type[SyncLock]

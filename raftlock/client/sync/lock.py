@@ -9,7 +9,6 @@ from types import TracebackType
 from typing import NoReturn, Self
 
 from raftlock.client.arguments import Seconds
-from raftlock.client.core.handles import HandleState
 from raftlock.client.errors import ClientClosed, Forcing, LockLost, RaftlockError
 from raftlock.client.locking.lock import Lock
 from raftlock.client.locking.terms import Claim
@@ -69,6 +68,7 @@ class SyncLock:
             raise RuntimeError(
                 "this lock is already in use by a `with` block, which will release it"
             )
+        self._lock.begin_block()
         if not self.held:
             self.leave()
             self.raise_if_lost()
@@ -185,16 +185,15 @@ class SyncLock:
     def release(self) -> None:
         """Release the lock. This does nothing if it was already released.
 
-        Before its `min_hold` is over, the name stays taken until then.
+        The name stays taken until its `min_hold` is over, and until re-entered blocks have ended.
 
         Raises:
             OutcomeUnknown: No node responded within `request_timeout`. The release is retried in
                 the background until the lease expires.
         """
-        handle = self._lock.handle
-        if not can_wait():
+        if self._elsewhere or not (can_wait() and self._lock.needs_release):
             self.leave()
-        elif not self._elsewhere and (handle.state is HandleState.HELD or handle.release_owed):
+        else:
             try:
                 self._engine.run(self._lock.release)
             except BaseException:
@@ -206,6 +205,8 @@ class SyncLock:
     def leave(self) -> None:
         """Internal: release the lock from any thread without waiting, except in a forked child."""
         if not self._elsewhere:
+            # At once, so that a program that exits now waits for the release.
+            self._engine.client.blocks.running.pop(self._lock, None)
             with contextlib.suppress(ClientClosed):
                 self._engine.post(self._lock.release_later)
 

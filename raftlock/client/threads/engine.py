@@ -13,6 +13,7 @@ from raftlock.client.async_client import CLOSE_TIMEOUT_S, AsyncClient, renews_lo
 from raftlock.client.errors import ClientClosed
 from raftlock.client.net.credential import THREAD_NAME as TOKEN_THREAD_NAME
 from raftlock.client.threads.callbacks import Callbacks
+from raftlock.client.threads.latch import Latch
 from raftlock.client.threads.loop_thread import LoopThread
 from raftlock.transport.resolver import THREAD_NAME as RESOLVER_THREAD_NAME
 from raftlock.transport.threads import gevent_patched
@@ -36,6 +37,8 @@ class Engine:
         self.callbacks = Callbacks()
         self.closing = False
         self._stopping = False
+        self._released = Latch()
+        """Set once `close` has released the locks that no block is using."""
         self._tasks: list[asyncio.Task[None]] = []
         self._thread = LoopThread(THREAD_NAME, ended=lambda: _running.discard(self))
         _running.add(self)
@@ -73,8 +76,10 @@ class Engine:
         self._start_task(close)
 
     def join(self) -> None:
-        """Wait for the thread to end, unless the caller may not block."""
-        self._thread.join()
+        """Wait for `close`, unless the caller may not block. The thread stays for running blocks."""
+        self._thread.wait_for(self._released)
+        if not self.client.blocks.renewed:
+            self._thread.join()
 
     def disown(self) -> None:
         """In a forked child, leave the connection and session to the parent."""
@@ -85,8 +90,12 @@ class Engine:
             return
         self._stopping = True
         try:
-            await self.client.close(timeout=timeout_s)
+            lingering = await self.client.release_unused(timeout_s)
+            self._released.set()
+            if lingering is not None:
+                await lingering
         finally:
+            self._released.set()
             self._thread.stop()
 
     def _start_task(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -101,7 +110,7 @@ def _after_fork_in_child() -> None:
 
 
 def _close_at_exit() -> None:
-    """Release the remaining locks, unless a daemon thread or greenlet may still be using them."""
+    """Release the remaining locks, unless a block, a daemon thread or a greenlet may still be using them."""
     ours = (THREAD_NAME, RESOLVER_THREAD_NAME, TOKEN_THREAD_NAME)
     others = set(threading.enumerate()) - {threading.current_thread()}
     in_use = gevent_patched() or any(thread.name not in ours for thread in others)
@@ -114,8 +123,8 @@ def _close_at_exit() -> None:
     for engine in engines:
         if engine.closing:
             engine.join()
-    if any(not engine.closing and renews_locks(engine.client) for engine in engines):
-        what = "unclosed raftlock Client at exit: other threads may still use its locks, so these are left to expire"
+    if any(renews_locks(engine.client) for engine in engines):
+        what = "unclosed raftlock Client at exit: a block or another thread may still use its locks, so these are left to expire"
         warnings.warn(what, ResourceWarning, stacklevel=1)
 
 

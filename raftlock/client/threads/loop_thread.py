@@ -183,13 +183,16 @@ class LoopThread:
         """Stop the loop soon, cancelling its coroutines."""
         self.post(self._loop.stop)
 
+    def wait_for(self, latch: Latch) -> None:
+        """Wait until the loop sets a latch or ends, unless the caller may not block."""
+        while can_wait() and self._alive and not latch.wait(WAIT_SLICE_S):
+            self._remind()
+
     def join(self) -> None:
         """Wait for the thread to end, unless the caller may not block."""
-        if can_wait():
-            while not self._ended.wait(WAIT_SLICE_S):
-                self._remind()
-            if self._thread is not None:
-                self._thread.join()
+        self.wait_for(self._ended)
+        if can_wait() and self._thread is not None:
+            self._thread.join()
 
     def disown(self) -> None:
         """In a forked child, leave the loop and its connections to the parent.

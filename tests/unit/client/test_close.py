@@ -70,7 +70,7 @@ async def test_closing_cancels_the_bodies(node: FakeNode, ttl: float | None) -> 
         await task
 
     ended = (len(node.seen(Op.RELEASE)), len(node.seen(Op.CLOSE_SESSION)))
-    assert (lost, ended) == ([True], (int(ttl is not None), 1))
+    assert (lost, ended) == ([True], (1, 1))
 
 
 def test_a_lock_that_is_left_to_its_ttl_outlives_its_client(node: FakeNode) -> None:

@@ -455,8 +455,8 @@ export class Client {
   /**
    * End all watches, cancel pending acquires, release all locks and close the session, waiting at
    * most `timeout` milliseconds (default: 2,000). A lock that is still in use is lost: its signal
-   * aborts, and `withLock` rejects with LockLost. A lock within its `minHold` is left to expire. It
-   * is safe to call this more than once.
+   * aborts, and `withLock` rejects with LockLost. If its block has not ended in time, or within its
+   * `minHold`, a lock is left to expire. It is safe to call this more than once.
    *
    * @param {{timeout?: number}} [options]
    */

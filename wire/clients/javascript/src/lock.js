@@ -1,4 +1,4 @@
-import { OutcomeUnknown } from "./errors.js";
+import { BadRequest, OutcomeUnknown } from "./errors.js";
 import { Status } from "./wire/protocol.js";
 
 /**
@@ -75,8 +75,11 @@ export class Lock {
    *
    * @returns {Promise<boolean>} `false` if the lock had already ended, possibly through an earlier attempt of this call.
    * @throws {OutcomeUnknown} No node responded within the client's `timeout`. Retries continue in the background.
+   * @throws {BadRequest} A re-entered block is running, which shares this lock with the one around it.
    */
   async release() {
+    if (this.lease.reentries > 0)
+      throw new BadRequest("release", `${this.name} is re-entered; its outermost block releases it`);
     const status = await this.client.clock.within(this.lease.release(), this.client.timeout);
     if (status === undefined)
       throw new OutcomeUnknown(`${this.name}: the release timed out; it is still being retried`);
@@ -88,9 +91,14 @@ export class Lock {
     return this.client.check(this.name, this.token);
   }
 
-  async [Symbol.asyncDispose]() {
-    if (this.held) await this.release();
-    // Only now: while somebody worked under it, the release would have let the next holder in.
-    else this.lease.release();
+  /** @returns {() => Promise<void>} */
+  get [Symbol.asyncDispose]() {
+    // `await using` reads this as its block begins, which is the only sign that there is a block.
+    this.lease.inUse = true;
+    return async () => {
+      if (this.held) await this.release();
+      // Only now: while somebody worked under it, the release would have let the next holder in.
+      else this.lease.release();
+    };
   }
 }

@@ -238,3 +238,60 @@ granted("each call of a locked function takes the lock", async ({ node, client }
   ]);
   assert.throws(() => client.locked("x", { ttl: 1 }, tokenOf), { field: "ttl" });
 });
+
+granted("a lock is not released while it is re-entered", async ({ node, client }) => {
+  await client.withLock("x", {}, async (outer) => {
+    await client.withLock("x", AGAIN, async (inner) => {
+      for (const lock of [outer, inner]) await assert.rejects(lock.release(), /is re-entered/);
+      assert.deepEqual([inner.held, node.asked(Op.RELEASE)], [true, []]);
+    });
+    assert.equal(await outer.release(), true);
+  });
+});
+
+granted("work that would run after the release is refused", async ({ node, client }) => {
+  const ran = [];
+  function* steps() {
+    yield ran.push("step");
+  }
+  async function* asyncSteps() {
+    yield* steps();
+  }
+  const lazy = [steps, asyncSteps, async () => asyncSteps(), () => steps().map(String)];
+  for (const work of lazy) await assert.rejects(client.locked("x", {}, work)(), /a generator/);
+
+  assert.deepEqual([ran, node.asked(Op.RELEASE).length], [[], lazy.length]);
+  assert.deepEqual(await client.withLock("x", {}, () => [...steps()]), [1]);
+});
+
+const BLOCKS = {
+  withLock: (client, options, work) => thrown(() => client.withLock("in use", options, work)),
+  async "await using"(client, options, work) {
+    await using lock = await client.acquire("in use", options);
+    await work(lock);
+  },
+};
+for (const [kind, run] of Object.entries(BLOCKS)) {
+  for (const [ttl, ms] of [[0, 500], [0, 5_000], [10_000, 500], [10_000, 5_000]]) {
+    const name = `close frees no lock under ${kind} that runs for ${ms} ms, with a ttl of ${ttl}`;
+    ruled(name, async ({ node, clock, client }) => {
+      const freed = () => [
+        ...node.asked(Op.RELEASE).map(([released]) => released),
+        ...node.asked(Op.CLOSE_SESSION).map(() => "session"),
+      ];
+      grantAll(node);
+      await settled(clock, client.acquire("idle", { ttl }));
+      let atItsEnd;
+      const block = run(client, { ttl }, async (lock) => {
+        client.close();
+        await clock.sleep(ms);
+        atItsEnd = [lock.signal.aborted, freed().filter((each) => !ttl || each !== "session")];
+      });
+      await settled(clock, block, 100);
+      await settled(clock, client.close(), 100);
+
+      assert.deepEqual(atItsEnd, [true, ["idle"]]);
+      if (ms < 2_000) assert.deepEqual(freed(), ["idle", "in use", "session"]);
+    });
+  }
+}

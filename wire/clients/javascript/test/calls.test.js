@@ -27,7 +27,7 @@ for (const ttl of [0, 30_000]) {
       assert.deepEqual(told, [false, true, true]);
       assert.ok(error instanceof LockLost);
       assert.equal(error.reason, "the client was closed");
-      assert.deepEqual(node.asked(Op.RELEASE), [["x", 50]]);
+      assert.deepEqual(node.asked(Op.RELEASE), []);
     },
   );
 }

@@ -37,9 +37,11 @@ export declare class Lock {
      *
      * @returns {Promise<boolean>} `false` if the lock had already ended, possibly through an earlier attempt of this call.
      * @throws {OutcomeUnknown} No node responded within the client's `timeout`. Retries continue in the background.
+     * @throws {BadRequest} A re-entered block is running, which shares this lock with the one around it.
      */
     release(): Promise<boolean>;
     /** Ask the cluster whether this token is still the lock's current grant. */
     check(): Promise<boolean>;
-    [Symbol.asyncDispose](): Promise<void>;
+    /** @returns {() => Promise<void>} */
+    get [Symbol.asyncDispose](): () => Promise<void>;
 }

@@ -9,7 +9,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { awaiters } from "./awaiters.js";
 import { covers, fit, isShared, labelOf } from "./claims.js";
-import { Deadlock, NotAcquired } from "../errors.js";
+import { BadRequest, Deadlock, NotAcquired } from "../errors.js";
 import { Limits } from "../wire/protocol.js";
 
 /**
@@ -21,6 +21,10 @@ import { Limits } from "../wire/protocol.js";
 /** The blocks in which the running code was started, innermost first. @type {AsyncLocalStorage<Block[]>} */
 const started = new AsyncLocalStorage();
 let lastBlock = 0;
+/** Results whose code runs only when they are iterated. */
+const LAZY = new Set(
+  ["Generator", "AsyncGenerator", "Iterator Helper"].map((tag) => `[object ${tag}]`),
+);
 
 const openBlocks = () => started.getStore()?.filter((block) => block.open) ?? [];
 
@@ -48,6 +52,8 @@ export class Block {
   async run(work) {
     const { lock, frame } = this;
     const named = { [frame]: async () => await started.run([this, ...openBlocks()], work, lock) };
+    if (lock.lost) throw lock.signal.reason;
+    lock.lease.inUse = true;
     let result;
     try {
       result = await named[frame]();
@@ -57,6 +63,10 @@ export class Block {
       if (this.inner.size > 0) await Promise.all(this.inner);
     }
     if (lock.lost) throw lock.signal.reason;
+    if (LAZY.has(Object.prototype.toString.call(result))) {
+      const problem = "it returned a generator, whose code would run after the lock is released";
+      throw new BadRequest("work", `${problem}: iterate it in \`work\`, or put \`await using\` in it`);
+    }
     return result;
   }
 
@@ -97,9 +107,11 @@ export class Block {
     /** @type {PromiseWithResolvers<void>} */
     const { promise: done, resolve } = Promise.withResolvers();
     this.inner.add(done);
+    lease.reentries += 1;
     try {
       return { result: await new Block(this.lock).run(work) };
     } finally {
+      lease.reentries -= 1;
       this.inner.delete(done);
       resolve();
     }

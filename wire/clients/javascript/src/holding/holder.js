@@ -236,11 +236,18 @@ export class Holder {
       until - this.clock.now(),
     );
     // Whoever holds one did not release it, and may still be at work: to them it is lost.
-    for (const lease of [...this.leases.values()]) {
-      lease.lose("the client was closed");
-      lease.release();
+    const leases = [...this.leases.values()];
+    this.loseAll("the client was closed");
+    const blocks = [];
+    for (const lease of leases) {
+      if (!lease.inUse) lease.release();
+      else if (!lease.released) blocks.push(new Promise((ended) => (lease.onRelease = ended)));
     }
+    await this.clock.within(Promise.all(blocks), until - this.clock.now());
     await this.clock.within(Promise.all(this.releasing), until - this.clock.now());
-    await session?.close(until);
+    // Closing the session would free the locks in it, so it is left to expire under such a block.
+    const isInUse = leases.some((lease) => lease.session && !lease.released);
+    if (isInUse) session?.end("the client was closed", false);
+    else await session?.close(until);
   }
 }

@@ -14,6 +14,12 @@ export class Lease {
   /** Made when it is first asked for: its reason costs a stack trace. @type {AbortController | undefined} */
   #ending;
   #why = "";
+  /** Whether a block will release it when it ends, so that nothing else may. */
+  inUse = false;
+  /** How many running blocks have re-entered it. */
+  reentries = 0;
+  /** Is called when it is released. @type {((value?: undefined) => void) | undefined} */
+  onRelease;
 
   /**
    * @param {object} grant
@@ -143,6 +149,7 @@ export class Lease {
   release() {
     this.#end("released", "it was released");
     this.released ??= this.tell(this);
+    this.onRelease?.();
     return this.released;
   }
 
