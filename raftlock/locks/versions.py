@@ -31,7 +31,8 @@ FEW_SESSIONS_MAX = 1_000_000
 SHORT_WAITS_SINCE = 11
 """A waiter that was queued a moment ago gets a grant instead of an offer."""
 ENTRY_STEPS_SINCE = 11
-"""An entry's steps are bounded, and only a name's own orphans put off the refusal of an acquire."""
+"""An entry's steps are bounded, only a name's own orphans put off the refusal of an acquire, and
+comparing the values of keys counts as work."""
 BOTH_FORCINGS_SINCE = 11
 """A forcing that ends a grant is remembered beside the one that blocked its renewals."""
 KEY_SHARES_SINCE = 11

@@ -243,6 +243,8 @@ changes, and one for every `KEY_BYTES_PER_WORK` that it returns. Once the reques
 reads of a turn, have done this much, further ones get OVERLOADED."""
 KEY_CHANGE_WORK = 2
 KEY_BYTES_PER_WORK = 200
+KEY_COMPARED_BYTES_PER_WORK = 4_096
+"""The same for values that are compared or sorted."""
 KEY_SPACE_SIZE_MAX = 512 << 20
 """The highest `key_space_size_max`, which counts keys and values with a fixed overhead for each."""
 KEY_SPACE_SIZE_DEFAULT = 64 << 20

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from raftlock.locks.model import KeyLease
 from raftlock.locks.state import State
-from raftlock.locks.versions import KEY_SHARES_SINCE
+from raftlock.locks.versions import ENTRY_STEPS_SINCE, KEY_SHARES_SINCE
 from raftlock_wire import limits
 from raftlock_wire.keys import (
     Compare,
@@ -128,6 +128,10 @@ class Transaction:
         self._spend(sum([len(kv.key) + len(kv.value) for kv in kvs]) // limits.KEY_BYTES_PER_WORK)
         return kvs
 
+    def _compare_values(self, kvs: Sequence[KeyValue]) -> None:
+        if self._state.version >= ENTRY_STEPS_SINCE:
+            self._spend(sum([len(kv.value) for kv in kvs]) // limits.KEY_COMPARED_BYTES_PER_WORK)
+
     def _decide(self, txn: Txn) -> _Path:
         """Choose the path. Nested compares, too, see the state before the first write."""
         succeeded = all(map(self._holds, txn.compares))
@@ -140,8 +144,10 @@ class Transaction:
         self._spend(1 + self._space.count(compare.key, compare.range_end))
         kvs = list(self._space.between(compare.key, compare.range_end))
         of_value = compare.target is CompareTarget.VALUE
-        if of_value and not kvs:
-            return False
+        if of_value:
+            if not kvs:
+                return False
+            self._compare_values(kvs)
         field, holds = _COMPARED[compare.target], _HOLDS[compare.result]
         wanted = compare.value if of_value else compare.number
         return all(holds(field(kv), wanted) for kv in kvs or (_ABSENT,))
@@ -189,6 +195,8 @@ class Transaction:
         kvs = list(islice(found, count))
         if is_filtered:
             kvs = [kv for kv in kvs if _passes(kv, asked)]
+        if asked.sort_target is SortTarget.VALUE:
+            self._compare_values(kvs)
         if sorted_by:
             kvs.sort(key=sorted_by, reverse=descending)
         return kvs

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from raftlock.locks.operations import OPERATIONS, Operation
-from raftlock_wire.keys import Compare, KeyOperation, Put, parts_of
+from raftlock_wire.keys import Compare, KeyOperation, Put, Txn, parts_of
 from raftlock_wire.requests import WriteKeys
 
 WEIGHT_SIZE = 1_024
@@ -20,7 +20,7 @@ _UNLOCKS = replace(_FREES, sheddable=False)
 
 def weigh(operation: KeyOperation) -> tuple[int, bool]:
     """Return how many requests an operation counts as, and whether it has a put on any path."""
-    size, has_put = 0, False
+    size, has_put = PART_SIZE * _nested_count(operation), False
     for part in parts_of(operation):
         size += PART_SIZE + len(part.key)
         if isinstance(part, Put):
@@ -28,6 +28,12 @@ def weigh(operation: KeyOperation) -> tuple[int, bool]:
         else:
             size += len(part.range_end) + (len(part.value) if isinstance(part, Compare) else 0)
     return 1 + size // WEIGHT_SIZE, has_put
+
+
+def _nested_count(operation: KeyOperation) -> int:
+    """Return how many transactions an operation holds. They cost time even if they are empty."""
+    inner = (*operation.success, *operation.failure) if isinstance(operation, Txn) else ()
+    return sum([1 + _nested_count(one) for one in inner if isinstance(one, Txn)])
 
 
 def classify_write(request: WriteKeys) -> tuple[Operation, int]:

@@ -5,7 +5,7 @@ from typing import Any
 from unittest.mock import ANY
 
 from raftlock.locks.versions import KEY_SHARES_SINCE
-from raftlock.testing.model.granting import Granting
+from raftlock.testing.model.granting import ENTRY_STEPS_SINCE, Granting
 from raftlock.testing.model.key_space import Change, Draft, Keys, Lease, Refused
 from raftlock.testing.model.records import Answer, Timer
 from raftlock_wire import limits
@@ -42,7 +42,8 @@ class KeyCommands(Granting, ABC):
         return BUSY if self._key_work >= limits.KEY_WORK_MAX else None
 
     def _draft(self) -> Draft:
-        return Draft(self.state.keys, self.token + 1, self._principal)
+        values_count = self.version >= ENTRY_STEPS_SINCE
+        return Draft(self.state.keys, self.token + 1, self._principal, values_count=values_count)
 
     def _commit(self, draft: Draft) -> None:
         self.token += bool(draft.changes)

@@ -160,8 +160,11 @@ class Keys(NamedTuple):
 class Draft:
     """One request's changes. Its work is counted too, because clients can observe that limit."""
 
-    def __init__(self, keys: Keys, revision: int, principal: str) -> None:
-        """`revision` is the one that its changes get."""
+    def __init__(
+        self, keys: Keys, revision: int, principal: str, *, values_count: bool = True
+    ) -> None:
+        """`revision` is the one that its changes get. With `values_count`, comparing them is work."""
+        self._values_count = values_count
         self._before = self.keys = keys
         self._revision = revision
         self._principal = principal
@@ -190,6 +193,12 @@ class Draft:
         self._spend(sum(len(pair.key + pair.value) for pair in pairs) // limits.KEY_BYTES_PER_WORK)
         return tuple(pairs)
 
+    def _compare_values(self, pairs: list[Pair]) -> None:
+        if self._values_count:
+            self._spend(
+                sum(len(pair.value) for pair in pairs) // limits.KEY_COMPARED_BYTES_PER_WORK
+            )
+
     def _within(self, key: bytes, range_end: bytes) -> list[Pair]:
         return sorted(pair for pair in self.keys.pairs.values() if covers(key, range_end, pair.key))
 
@@ -211,6 +220,7 @@ class Draft:
         if compare.target is CompareTarget.VALUE:
             if not pairs:
                 return False
+            self._compare_values(pairs)
             wanted = compare.value
         holds: dict[CompareResult, bool] = {
             CompareResult.EQUAL: set(found) == {wanted},
@@ -249,6 +259,8 @@ class Draft:
         for field, (low, high) in bounds.items():
             pairs = [pair for pair in pairs if not low or getattr(pair, field) >= low]
             pairs = [pair for pair in pairs if not high or getattr(pair, field) <= high]
+        if asked.sort_target is SortTarget.VALUE:
+            self._compare_values(pairs)
         pairs.sort(
             key=lambda pair: getattr(pair, asked.sort_target.name.lower()),
             reverse=asked.sort_order is SortOrder.DESCEND,

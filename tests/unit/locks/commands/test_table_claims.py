@@ -156,6 +156,32 @@ def test_holders_of_an_ended_session_cause_no_refusal(log, monkeypatch, steps, s
     assert statuses == [status, Status.OK]
 
 
+@pytest.mark.parametrize(("version", "status"), [(10, Status.OVERLOADED), (11, Status.HELD)])
+def test_a_large_semaphore_refuses_while_an_unrelated_session_ends(monkeypatch, version, status):
+    monkeypatch.setattr(limits, "STEPS_PER_COMMAND_MAX", 2)
+    log = Log(version=version)
+    dead, session = log.open(), log.open()
+    log.acquire(dead, "unrelated", ttl_ms=0)
+    log.close(dead)
+
+    statuses = [log.claim(session, ("r", 1, 3), slot=slot)[1] for slot in range(4)]
+
+    assert statuses == [Status.OK] * 3 + [status]
+
+
+@pytest.mark.parametrize(("version", "left"), [(10, []), (11, ["y"])])
+def test_an_entry_that_has_used_its_steps_leaves_queues_to_sweeps(monkeypatch, version, left):
+    monkeypatch.setattr(limits, "STEPS_PER_ENTRY_MAX", 2)
+    log = Log(version=version)
+    for name in "xy":
+        take(log, "ann", (name, 1, 1))
+        take(log, "bob", (name, 1, 1), wait_ms=WAIT)
+
+    log.entry(("", "", (Op.RELEASE, ID, "x", 1_001), (Op.RELEASE, ID, "y", 1_002)))
+
+    assert [sweep.resource for sweep in open_sweeps(log.table)] == left
+
+
 def test_a_retry_gets_its_own_grant_and_must_ask_for_the_same(log):
     take(log, "ann", READ)
     first = log.claim(session := log.open(), READ, owner="bob")

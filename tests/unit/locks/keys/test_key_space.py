@@ -157,6 +157,22 @@ def test_an_entry_and_a_turn_do_a_bounded_amount_of_work(log, monkeypatch):
     assert [answer[1] for answer in written] == [answer.status for answer in answers] == expected
 
 
+@pytest.mark.parametrize(("version", "is_refused"), [(10, False), (11, True)])
+@pytest.mark.parametrize(
+    "operation",
+    [
+        Range(b"\0", b"\0", sort_target=SortTarget.VALUE, keys_only=True),
+        Txn((Compare(b"\0", b"\0", CompareTarget.VALUE, CompareResult.EQUAL),), ()),
+    ],
+)
+def test_comparing_values_is_work(monkeypatch, operation, version, is_refused):
+    log = Log(version=version)
+    write(log, Put(b"a", bytes(100_000)), Put(b"b", bytes(100_000)))
+    monkeypatch.setattr(limits, "KEY_WORK_MAX", 20)
+
+    assert (write(log, operation).status != Status.OK) == is_refused
+
+
 @pytest.mark.parametrize("end", [r.RevokeLease(ID, -5), r.ExpireLock(0, "", FIRST, 2)])
 def test_the_keys_of_a_lease_end_with_it_at_one_revision(log, end):
     grant(log, lease=-5)
