@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 from msgspec import Raw
 from msgspec.msgpack import encode
+from msgspec.structs import astuple
 
 from raftlock.locks.listing import FROM_THE_START
 from raftlock.locks.operations import OPERATIONS, Route
@@ -66,7 +67,7 @@ def lists(node):
 def acquires(node):
     claims = [node.claim(node.session, ["full"], (1, node.count))]
     claims += [node.claim(node.session, ["stays"], wait_ms=HOUR_MS, holding=(node.lease("stays"),))]
-    return [claim.fields()[2:5] + (claim.claims, *claim.fields()[6:]) for claim in claims]
+    return [astuple(claim)[1:] for claim in claims]
 
 
 def plain_acquires(node):

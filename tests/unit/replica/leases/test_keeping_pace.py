@@ -9,6 +9,7 @@ import pytest
 from msgspec.msgpack import encode
 
 from raftlock_wire import requests as r
+from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import LATE_MS, MS
 from tests.unit.replica.work_kit import HOUR_MS, Node
@@ -48,7 +49,7 @@ class Flooder:
         self.node, self.size, self.frame = node, size, getattr(self, kind)
         self.conn = node.nodes.connect(1, gateway=True)
         self.session = node.nodes.open(self.conn, ttl_ms=300_000)
-        self.slots = itertools.cycle(range(4_096))
+        self.slots = itertools.cycle(range(SLOTS_MAX))
         self.unanswered = self.answered = 0
 
     def go_on(self) -> None:
@@ -110,7 +111,8 @@ def test_a_flood_leaves_no_growing_backlog(node, kind, who):
 
     found = list(flood(node, flooders, steps=400, step_ms=40 if kind == "sessions" else 5))
 
-    assert max(found[200:]) < 1.3 * max(found[:200])
+    # One session's waits cannot outnumber its slots, so they would level off there anyway.
+    assert max(found[200:]) < min(1.3 * max(found[:200]), SLOTS_MAX * 3 // 4)
     assert min(flooder.answered for flooder in flooders) > 5 * size
 
 
