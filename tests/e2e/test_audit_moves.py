@@ -45,3 +45,7 @@ def test_replacing_every_node_keeps_the_whole_audit_log(tmp_path):
             assert indexes == list(range(1, len(indexes) + 1))
             shown = cli("history", "nightly", "--data", cluster.folder / f"node-{node}").stdout
             assert ("last-hour" in shown, "this-hour" in shown) == (True, True)
+        # The leader stepped down first, since one of an earlier release would not have waited.
+        assert (
+            "transfer-leader" in cli("audit", "query", "--data", cluster.folder / "node-1").stdout
+        )

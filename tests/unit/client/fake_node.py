@@ -99,6 +99,8 @@ class Granting:
                 return (ok, True, 0, (), self.cursors.get(request[4], ""))
             case Op.AUDIT_READ:
                 return (ok, True, 0, (), 1, 0, True, ())
+            case Op.MEMBERS:
+                return (ok, True, self.cluster_id, True, ())
             case Op.CANCEL:
                 return (ok, True, None)
             case _:
