@@ -24,6 +24,7 @@ from raftlock.planning.files import AUDIT_SIZES
 from raftlock.storage.disk_os import OsDisk
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
+from raftlock_wire.messages import Transition
 from raftlock_wire.own import pack_own
 from raftlock_wire.requests import Acquire, ExpireLock, Genesis, LoggedRenew, OpenSession, Release
 
@@ -92,10 +93,10 @@ class Mix:
     def take(self, applied: Applied) -> list[Group]:
         """Record the grants, and return the renewals that accept offers."""
         renewals: list[Group] = []
-        self._held += [(grant.resource, grant.token) for grant in applied.new_grants]
-        for grant in applied.updated_grants:
-            if grant.offer:
+        for what, grant in applied.transitions:
+            if what is Transition.OFFERED:
                 renewals.append(("", "", LoggedRenew(0, grant.resource, grant.token)))
+            if what in (Transition.GRANTED, Transition.OFFERED):
                 self._held.append((grant.resource, grant.token))
         return renewals
 

@@ -3,7 +3,7 @@
 One process runs the real code of each stage on the same frames for many rounds. The fastest round
 counts, since noise only adds time. The total is that of one leader and two followers.
 
-A handover is a release that offers the lock to a waiter. Both kinds of renewal go through the log:
+A handover is a release that passes the lock to a waiter. Both kinds of renewal go through the log:
 the first has a request for each lease, and the batched one a request for each connection.
 """
 

@@ -159,7 +159,7 @@ def _row(name: str, rounds: Sequence[Mapping[str, float]], target: float) -> dic
 
 
 async def let_readers_in(endpoints: list[str], readers: int) -> dict[str, Any]:
-    """Queue readers behind a writer, release it, and time how they take up their offers.
+    """Queue readers behind a writer, release it, and time how long they take to get in.
 
     A node reports its longest stall since it started, so the cluster must be new.
     """

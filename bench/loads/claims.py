@@ -36,6 +36,8 @@ class Batches(LeanConnection):
         self._asked: dict[int, Message] = {}
         self._answers: dict[int, Message] = {}
         self._offers: list[int] = []
+        self._held = 0
+        """How many short waits have ended in grants that `take_up` has not counted yet."""
         self._woken = asyncio.Event()
         self._kept_alive = time.monotonic()
         self._is_lost = False
@@ -53,7 +55,9 @@ class Batches(LeanConnection):
         self._woken.set()
 
     def _event(self, event: Message) -> None:
-        if event[1] == Event.OFFERED:
+        if event[1] == Event.OFFERED and any(event[9:10]):
+            self._held += 1
+        elif event[1] == Event.OFFERED:
             self._offers.append(event[7])
         elif event[1] == Event.WATCH_ENDED:
             self.watches_ended += 1
@@ -108,15 +112,17 @@ class Batches(LeanConnection):
         await self.ask(self._acquires(batch, WAIT_MS), Status.QUEUED)
 
     async def take_up(self, name: str, count: int) -> int:
-        """Renew offers as they arrive, until there were `count`. Return how many became grants."""
+        """Renew offers as they arrive, until `count` waits have ended. Return how many hold."""
         taken = 0
         while count > 0:
-            while not self._offers:
+            while not (self._offers or self._held):
                 await self._news()
-            tokens, self._offers = self._offers, []
-            (answer,) = await self.ask([(Op.RENEW, [(name, token) for token in tokens])])
-            taken += sum(item[0] == Status.OK for item in answer[3])
-            count -= len(tokens)
+            tokens, held, self._offers, self._held = self._offers, self._held, [], 0
+            if tokens:
+                (answer,) = await self.ask([(Op.RENEW, [(name, token) for token in tokens])])
+                taken += sum(item[0] == Status.OK for item in answer[3])
+            taken += held
+            count -= held + len(tokens)
         return taken
 
 

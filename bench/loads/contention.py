@@ -1,4 +1,4 @@
-"""Many raftlock clients that each queue for the same lock, accept the offer, release and repeat."""
+"""Many raftlock clients that each queue for the same lock, get it, release and repeat."""
 
 import os
 import time
@@ -75,7 +75,8 @@ class Contender(LeanConnection):
 
     def _event(self, message: tuple[Any, ...]) -> None:
         if message[1] == Event.OFFERED and message[5] == self._n:
-            self._offered(message[7])
+            # After a short wait it is `held`, and needs no renewal (L10).
+            (self._held if message[9:10] == (True,) else self._offered)(message[7])
         elif message[1] == Event.ROUTES_LOST:
             # Events may have been missed. Repeating the acquire returns its current state (R6).
             self._contest.statuses["ROUTES_LOST"] += 1
@@ -88,11 +89,15 @@ class Contender(LeanConnection):
             self._queued_at = self._queued_at or time.perf_counter()
         elif status == Status.OFFERED:
             self._offered(message[4])
-        elif status == Status.OK and not self._token:
-            self._token = message[4]
-            self._granted()
-        elif status != Status.OK:
+        elif status == Status.OK:
+            self._held(message[4])
+        else:
             self._count_and_retry(message, self._acquire())
+
+    def _held(self, token: int) -> None:
+        if not self._token:
+            self._token = token
+            self._granted()
 
     def _offered(self, token: int) -> None:
         """Accept an offer only once: both the event and a repeated acquire may deliver it."""

@@ -96,5 +96,4 @@ class Script:
 
 def _offers(frame: Frame) -> list[tuple[str, int]]:
     """Return the resource and token of each OFFERED event. Events have the request ID 0."""
-    events = [fields for request_id, *fields in frame if not request_id]
-    return [(resource, token) for *_, resource, token, _rev in events]
+    return [(event[6], event[7]) for event in frame if not event[0]]

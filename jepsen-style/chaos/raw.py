@@ -1,6 +1,6 @@
 """The workload through raw sockets: waiters of one queue, by the protocol's document and without our client.
 
-A waiter opens a session, waits in line, takes up its offer, holds the lock for a moment and releases it. It records when
+A waiter opens a session, waits in line, takes up its offer if it gets one, holds the lock for a moment and releases it. It records when
 it was told that it waits, so that the checker can see who was overtaken. Half of the acquires are shared, so that
 this includes a reader that overtakes a writer (P2).
 """
@@ -139,8 +139,7 @@ class Line:
             answer = await self._ask(*request)
             status = answer[1]
             if status == OK:
-                deadline_ns = sent_ns + _counts_ns(TTL_MS)
-                return {"status": "OK", "token": answer[4], "deadline_ns": deadline_ns}
+                return await self._granted(answer[4], sent_ns, queued_ns)
             if status == OFFERED:
                 return await self._take_up(answer[4], queued_ns)
             if status == QUEUED:
@@ -148,6 +147,8 @@ class Line:
                 event = await self._event()
                 if event is None:
                     continue
+                if event[1] == EVENT_OFFERED and event[9:10] == (True,):
+                    return await self._granted(event[7], sent_ns, queued_ns)
                 if event[1] == EVENT_OFFERED:
                     return await self._take_up(event[7], queued_ns)
                 return {"status": "TIMEOUT"}
@@ -159,6 +160,12 @@ class Line:
                     "holder_token": answer[5] if status == HELD else 0,
                 }
             await asyncio.sleep(0.05)
+
+    async def _granted(self, token: int, first_ns: int, queued_ns: int) -> dict[str, Any]:
+        deadline_ns = first_ns + _counts_ns(TTL_MS)
+        if deadline_ns - time.monotonic_ns() < TTL_MS * 1_000_000 // 2:
+            return await self._take_up(token, queued_ns)
+        return {"status": "OK", "token": token, "queued_ns": queued_ns, "deadline_ns": deadline_ns}
 
     async def _take_up(self, token: int, queued_ns: int) -> dict[str, Any]:
         while True:

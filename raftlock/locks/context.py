@@ -45,7 +45,7 @@ class Applied:
         self.new_grants: list[Grant] = []
         """Grants that acquires got at once, and new leases of the key space, by token."""
         self.updated_grants: list[Grant] = []
-        """Offers, and leases that were changed or renewed. They come after `new_grants`."""
+        """What waiters got, and leases that were changed or renewed. They follow `new_grants`."""
         self.ended: list[int] = []
         """The tokens of grants that are over."""
         self.transitions: list[tuple[Transition, Grant]] = []

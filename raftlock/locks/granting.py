@@ -12,22 +12,21 @@ from itertools import islice
 from msgspec.structs import astuple
 
 from raftlock.locks.context import Applied
-from raftlock.locks.model import ClaimGrant, ClaimWaiter, Grant, Outcome, Waiter, is_exclusive
+from raftlock.locks.model import ClaimGrant, Grant, Outcome, Waiter, is_exclusive
 from raftlock.locks.state import State
 from raftlock.locks.store.holders import Load
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.size import REMEMBERED_SIZE, SLOT_SIZE, claims_size
-from raftlock.locks.versions import ENTRY_STEPS_SINCE
+from raftlock.locks.versions import ENTRY_STEPS_SINCE, SHORT_WAITS_SINCE
 from raftlock_wire import limits
 from raftlock_wire.answers import OfferedEvent
 from raftlock_wire.effects import Effect
 from raftlock_wire.messages import GrantState, Transition
-from raftlock_wire.requests import Acquire, AcquireClaims, AnyAcquire, Claim
+from raftlock_wire.requests import Acquire, AnyAcquire, Claim
 from raftlock_wire.status import Status
 
-_AT_ONCE = False, GrantState.HELD, Status.OK
-_FROM_QUEUE = True, GrantState.OFFERED, Status.OFFERED
-_HOW = {Acquire: _AT_ONCE, AcquireClaims: _AT_ONCE, Waiter: _FROM_QUEUE, ClaimWaiter: _FROM_QUEUE}
+_HELD = GrantState.HELD, Status.OK
+_OFFERED = GrantState.OFFERED, Status.OFFERED
 
 
 def fits(claim: Claim, load: Load) -> bool:
@@ -56,11 +55,15 @@ def _is_next(state: State, waiter: Waiter) -> bool:
 
 
 def issue(
-    state: State, session: Session, asked: AnyAcquire | Waiter, principal: str, address: str
+    state: State,
+    session: Session,
+    asked: AnyAcquire | Waiter,
+    principal: str,
+    address: str,
+    offer: bool = False,
 ) -> Grant:
-    """Grant all claims under the next fencing token (P3). A waiter gets an offer (L10)."""
-    kind = type(asked)
-    offer, grant_state, status = _HOW[kind]
+    """Grant all claims under the next fencing token (P3), or only offer them (L10)."""
+    grant_state, status = _OFFERED if offer else _HELD
     state.token += 1
     grant = Grant(
         asked.resource,
@@ -82,7 +85,7 @@ def issue(
         False,
     )
     slot_size = SLOT_SIZE
-    if kind is not Acquire and not is_exclusive(asked.claims):
+    if type(asked) is not Acquire and not is_exclusive(asked.claims):
         grant = with_claims(grant, asked.claims)
         slot_size += claims_size(grant.claims, REMEMBERED_SIZE)
     slot_size += state.grants.add(grant)
@@ -172,7 +175,7 @@ def _left(state: State, claims: tuple[Claim, ...], applied: Applied, steps: int)
 
 
 def hand_over(state: State, resources: Iterable[str], applied: Applied, steps: int) -> int:
-    """Make offers from the front of these queues while they fit. Return the steps that are left."""
+    """Serve the waiters at the front of these queues while they fit. Return the steps left."""
     queues, unserved = state.queues, deque(resources)
     while unserved:
         resource = unserved.popleft()
@@ -189,7 +192,7 @@ def hand_over(state: State, resources: Iterable[str], applied: Applied, steps: i
             if session.ended:
                 _note_dequeued(waiter, applied)
             else:
-                _offer(state, session, waiter, applied)
+                _serve(state, session, waiter, applied)
             # Its leaving may unblock the next waiter in each of its queues.
             names = [claim.resource for claim in waiter.claims]
             unserved += names
@@ -198,7 +201,7 @@ def hand_over(state: State, resources: Iterable[str], applied: Applied, steps: i
 
 
 def _next_to_leave(state: State, resource: str) -> Waiter | None:
-    """Return the first waiter of a resource, if it gets an offer or its session has ended."""
+    """Return the first waiter of a resource, if it is served or its session has ended."""
     queue = state.queues.by_resource.get(resource)
     if queue is None or (load := state.grants.load(resource)).weight >= load.limit:
         return None
@@ -213,10 +216,22 @@ def _dequeue(state: State, session: Session, waiter: Waiter, applied: Applied) -
     applied.dequeued.append((waiter.session, waiter.slot, waiter.n))
 
 
-def _offer(state: State, session: Session, waiter: Waiter, applied: Applied) -> None:
-    grant = issue(state, session, waiter, waiter.principal, waiter.address)
+def _waited_briefly(state: State, session: Session, waiter: Waiter) -> bool:
+    """Return whether a waiter is as likely to be alive as a client that is granted at once (L10).
+
+    A step of the wall clock can only choose the wrong one of two safe outcomes.
+    """
+    ttl_us = (waiter.ttl_ms or session.ttl_ms) * 1_000
+    short_us = min(limits.SHORT_WAIT_MS_MAX * 1_000, ttl_us // 3)
+    return state.version >= SHORT_WAITS_SINCE and state.wall_us - waiter.wall_us <= short_us
+
+
+def _serve(state: State, session: Session, waiter: Waiter, applied: Applied) -> None:
+    """End a short wait in a grant, and a long one in an offer, since that waiter may have died."""
+    held = _waited_briefly(state, session, waiter)
+    grant = issue(state, session, waiter, waiter.principal, waiter.address, offer=not held)
     applied.updated_grants.append(grant)
-    applied.transitions.append((Transition.OFFERED, grant))
+    applied.transitions.append((Transition.GRANTED if held else Transition.OFFERED, grant))
     applied.events.append(
         OfferedEvent(
             session=grant.session,
@@ -226,9 +241,10 @@ def _offer(state: State, session: Session, waiter: Waiter, applied: Applied) -> 
             resource=grant.resource,
             token=grant.token,
             rev=grant.rev,
+            held=held,
         )
     )
-    _note_grant(Effect.OFFERED, grant, applied, grant.slot, grant.n)
+    _note_grant(Effect.GRANTED if held else Effect.OFFERED, grant, applied, grant.slot, grant.n)
 
 
 def _note_grant(effect: Effect, grant: Grant, applied: Applied, *key: int) -> None:

@@ -40,7 +40,7 @@ class Grant(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     stamp_us: int
     """The lease clock at `rev` (L6)."""
     offer: bool
-    """It was granted from the queue, and its holder has not renewed it yet (L10)."""
+    """It was granted after a long wait, and its holder has not renewed it yet (L10)."""
     detached: bool
     """An administrator has cut it out of its session (L9). `ttl_ms` is then the session's."""
 

@@ -192,7 +192,7 @@ def _compact(answers: list[Result], token_before: int, token_after: int) -> tupl
     """Return the compact form of a group's answers, if they have one (`Applied.compact`)."""
     counts = [answer.count for answer in answers if type(answer) is Granted]
     count = counts[0] if counts else 0
-    # A release that made an offer has used up a token that no answer shows.
+    # A release that served a waiter has used up a token that no answer shows.
     if token_before + len(counts) != token_after or counts.count(count) != len(counts):
         return None
     is_plain = len(counts) + countOf(map(type, answers), Released) == len(answers)

@@ -13,6 +13,7 @@ import jsonschema
 import pytest
 
 from raftlock.gateways.http.schemas import SCHEMAS
+from raftlock_wire.limits import SHORT_WAIT_MS_MAX
 from tests.e2e.test_access import guarded  # noqa: F401
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_claims")]
@@ -220,6 +221,7 @@ async def test_a_leader_changes_its_value_and_an_offer_does_not_lead(api):
     absent = asyncio.create_task(api.acquire("two", "chief", blocking=True, key="two"))
     await api.waiters("chief", 1)
     absent.cancel()
+    await asyncio.sleep(SHORT_WAIT_MS_MAX / 1_000)
     await api.waiters("chief", 1)
     await api.post("release", term)
     assert kind(await api.get("leaders/chief")) == "not-found"

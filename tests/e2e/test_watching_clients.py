@@ -23,6 +23,7 @@ from raftlock.client import (
 )
 from raftlock.client.core.watch import BACKLOG_MAX
 from raftlock.client.observe.election import VALUE_SIZE_MAX
+from raftlock_wire.limits import SHORT_WAIT_MS_MAX
 from tests.e2e.conftest import free_ports
 from tests.e2e.test_cli import CommandLine
 
@@ -259,6 +260,7 @@ async def test_a_candidate_that_died_in_the_queue_is_never_the_leader(steady):
                 while (await client.get("throne")).waiters == 0:
                     await asyncio.sleep(0.01)
                 ghost.kill()
+            await asyncio.sleep(SHORT_WAIT_MS_MAX / 1_000)
         while (offer := await anext(changes)).kind != "offered":
             pass
         assert (await election.leader(), offer.metadata) == (None, {"value": "ghost"})

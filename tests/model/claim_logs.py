@@ -75,7 +75,7 @@ class Author:
         return self.model.state
 
     def entry(self, index, *fixed):
-        rng, times = self.rng, (index * 1_000, index * 2_000)
+        rng, times = self.rng, (index * 1_000, index * 2_000 + index // 8 * 2_000_000)
         self.model.begin_entry(index, *times)
         if fixed:
             return (index, *times, [("", "", *[self.logged(one, "", "") for one in fixed])])

@@ -1,5 +1,6 @@
 """The explorer of small worlds: it finds what is planted, closes what it can, and says what it saw."""
 
+import random
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
@@ -14,7 +15,7 @@ from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.leases import Leases
 from raftlock.client.core.retry import Calls
 from raftlock.client.core.session import Sessions
-from raftlock.locks import VERSIONS, Grant, queries
+from raftlock.locks import VERSIONS, Grant, granting, queries
 from raftlock.locks.commands.acquire import NOTHING, cancel
 from raftlock.locks.commands.leases import expire_lock
 from raftlock.locks.context import Context
@@ -49,6 +50,8 @@ OWN = Act("acquire", "r", 100)
 WAIT = Act("acquire", "r", 100, 60_000)
 LONG, WAIT_LONG = Act("acquire", "r", 3_000), Act("acquire", "r", 3_000, 60_000)
 IN_SESSION, END_SOFTLY = Act("acquire", "r"), Act("end_softly", "r")
+OFFERS = {"entry_wall_us": 3_000_000}
+"""Every wait ends in an offer."""
 
 
 def _vote_for_all(state: RaftState, sender: int, message: Any, now_us: int) -> None:
@@ -216,7 +219,7 @@ PLANTED: dict[str, Planted] = {
     ),
     "an Expire that looks at no rev": Planted(
         lambda: _handled_by(ExpireLock, _expired_without_rev),
-        _leases([[OWN, Act("release")], [WAIT]], step_us=60_000, steps=2, slow=2),
+        _leases([[OWN, Act("release")], [WAIT]], step_us=60_000, steps=2, slow=2, **OFFERS),
         "never early",
     ),
     "a renewal answered by a round that was sent before it came": Planted(
@@ -232,7 +235,7 @@ PLANTED: dict[str, Planted] = {
     "an offer that is taken up outside the log": Planted(
         lambda: [patch.object(renewals, "renewal_class", _offers_are_in_session)],
         # An offer of 3 s is over after 2 s if it is not taken up: the log must know that it was.
-        _leases([[LONG, Act("release")], [WAIT_LONG]], step_us=1_050_000, steps=2),
+        _leases([[LONG, Act("release")], [WAIT_LONG]], step_us=1_050_000, steps=2, **OFFERS),
         "never early",
     ),
     "an answer to an acquire believed after its cancel": Planted(
@@ -297,17 +300,45 @@ def test_the_named_worlds_hold(name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "bug", "broken"),
     [
+        ("offer-late", "counted from the arrival of the grant", "never early"),
         ("writer-gives-up", "a reader that overtakes a writer", "first in first out"),
         ("writer-gives-up", "a queue not served after a waiter leaves", "queue served"),
         ("names-cancel", "half of a grant released", "all or nothing"),
         ("names-cancel", "a weight counted as one", "claims fit"),
     ],
 )
-def test_the_worlds_of_claims_find_their_bugs(name, bug, broken):
+def test_small_worlds_find_the_bugs_of_waiters(name, bug, broken):
     with planted(BUGS[bug]):
         found = search(world(name), states_max=20_000)
 
     assert found.broken == broken, command.report(found)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "lease", "lease-failover-two", "cancel", "offer", "offer-late", "offer-failover", "cut",
+        "cut-failover", "writer-gives-up", "names-cancel",
+    ],
+)  # fmt: skip
+def test_a_world_with_waiters_reaches_both_a_grant_and_an_offer(name):
+    """Random walks show that far sooner than the breadth-first search does."""
+    small, rng = world(name), random.Random(1)
+    outcomes, decide = set(), granting._waited_briefly
+
+    def decided(*arguments):
+        outcomes.add(held := decide(*arguments))
+        return held
+
+    with patch.object(granting, "_waited_briefly", decided):
+        start = small.start()
+        for _ in range(150):
+            state = start
+            while len(outcomes) < 2 and (choices := small.choices(state)):
+                small.check(state := small.take(state, rng.choice(choices)))
+
+    assert outcomes == {True, False}
 
 
 def test_figure_8_is_found_by_a_short_way() -> None:

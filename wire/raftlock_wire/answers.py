@@ -511,6 +511,8 @@ class OfferedEvent(SessionEvent, kw_only=True):
     resource: str
     token: int
     rev: int
+    held: bool = False
+    """The wait was short, so this is a grant with its whole TTL instead of an offer (L10)."""
 
 
 class TimeoutEvent(SessionEvent, kw_only=True):

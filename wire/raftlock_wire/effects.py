@@ -6,8 +6,8 @@ from enum import IntEnum
 class Effect(IntEnum):
     """Codes of effects: [code, group, position, *fields], where group and position name the command in its entry.
 
-    An effect with a resource is recorded once for each name of its grant or waiter. ENDED and
-    OFFERED end in the weight and the limit of that claim, unless it is exclusive.
+    An effect with a resource is recorded once for each name of its grant or waiter. ENDED,
+    OFFERED and GRANTED end in the weight and the limit of that claim, unless it is exclusive.
     """
 
     ENDED = 1
@@ -15,7 +15,7 @@ class Effect(IntEnum):
     OFFERED = 2
     """[2, group, position, resource, token, owner, session, slot, n]: a waiter got an offer"""
     UNQUEUED = 3
-    """[3, group, position, resource, owner, session, slot, n]: a wait ended without an offer"""
+    """[3, group, position, resource, owner, session, slot, n]: a wait ended without a grant or an offer"""
     SESSION_ENDED = 4
     """[4, group, position, session, principal, address]"""
     CLAIMS = 5
@@ -28,3 +28,5 @@ class Effect(IntEnum):
     """[8, group, position, key, create_revision, revision, lease]"""
     KEY_LEASE_ENDED = 9
     """[9, group, position, lease, token, principal, address]: the deletions of its keys follow"""
+    GRANTED = 10
+    """[10, group, position, resource, token, owner, session, slot, n]: a short wait ended in a grant"""

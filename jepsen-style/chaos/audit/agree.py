@@ -28,9 +28,9 @@ ASKED = frozenset(
     }
 )  # fmt: skip
 """Operations that only clients ask for: one that no client sent is invented."""
-HEARD = frozenset({"offer", "timeout"})
+HEARD = frozenset({"grant", "offer", "timeout"})
 ENDS = frozenset({"expire", "end"})
-FIRST = {"OK": {"OK"}, "HELD": {"HELD"}, "OFFERED": {"QUEUED"}, "TIMEOUT": {"QUEUED"}}
+FIRST = {"OK": {"OK", "QUEUED"}, "HELD": {"HELD"}, "OFFERED": {"QUEUED"}, "TIMEOUT": {"QUEUED"}}
 """What the first record of an acquire says, by how it ended for its client; of other ends nothing is known."""
 UNSURE = frozenset({UNKNOWN, "SESSION_EXPIRED"})
 """How an operation may end for its client without a record: a session that is over is said from the table, too."""
@@ -84,6 +84,8 @@ class Account:
     records: int = 0
     effects: int = 0
     first: Seen | None = None
+    token: int = 0
+    """Of an acquire: its grant, whether that came at once or after a short wait."""
 
 
 def seen_of(row: Row) -> Seen:
@@ -176,7 +178,7 @@ def _fields(path: Path) -> Iterator[Sequence[Any]]:
 
 
 def _grants(seen: Seen) -> bool:
-    if seen.operation == "offer":
+    if seen.operation in ("grant", "offer"):
         return True
     return seen.operation == "acquire" and seen.status == "OK" and not seen.repeated
 
@@ -210,6 +212,9 @@ def _share_agrees(said: Iterable[Said], seen: Iterable[Seen], verdict: Verdict) 
             account.records += 1
             account.effects += record.status == "OK" and not record.repeated
             account.first = account.first or record
+        if _grants(record) and record.operation != "offer":
+            key = key_of(record._replace(operation="acquire"))
+            accounts.setdefault(key, Account()).token = record.token
     unheard = 0
     for account in accounts.values():
         if (
@@ -246,8 +251,9 @@ def _settle(account: Account, verdict: Verdict) -> None:
     """Compare one operation's two sides."""
     said, first = account.said, account.first
     if said is None:
-        assert first is not None
-        if first.operation in ASKED:
+        if first is None:
+            verdict.add(f"invented: no acquire for the grant {account.token}")
+        elif first.operation in ASKED:
             verdict.add(f"invented: no client asked for {first}")
         elif account.records > 1:
             verdict.add(f"twice: {account.records} records of {first}")
@@ -266,7 +272,7 @@ def _settle(account: Account, verdict: Verdict) -> None:
 
 def _same(said: Said, first: Seen, account: Account) -> bool:
     """Return whether the record says what the client was told."""
-    if said.operation in ("offer", "timeout"):
+    if said.operation in HEARD:
         return (said.session, said.slot, said.n) == (first.session, first.slot, first.n)
     if said.operation != "acquire":
         # After several attempts the client may have been told what the last one found.
@@ -275,4 +281,4 @@ def _same(said: Said, first: Seen, account: Account) -> bool:
         return False
     if first.status not in FIRST.get(said.status, {first.status}):
         return False
-    return said.status != "OK" or said.token == first.token
+    return said.status != "OK" or said.token == account.token

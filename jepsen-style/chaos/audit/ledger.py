@@ -18,7 +18,7 @@ class Said(NamedTuple):
     """One operation as its client knows it."""
 
     operation: str
-    """As the audit names it; `offer` and `timeout`: what an event told a waiter."""
+    """As the audit names it; `grant`, `offer` and `timeout`: what an event told a waiter."""
     resource: str = ""
     token: int = 0
     """Of an acquire: the grant. Of anything else: what it named."""

@@ -231,14 +231,15 @@ class Talker(asyncio.Protocol):
             ask = next(waiting, None)
             if code == EVENT_OFFERED:
                 resource, token, rev = message[6:9]
-                self._ledger.write(Said("offer", resource, token, *key, status="OK"))
+                operation, status = ("grant", "OK") if any(message[9:10]) else ("offer", "OFFERED")
+                self._ledger.write(Said(operation, resource, token, *key, status="OK"))
             else:
                 resource, token, rev = "" if ask is None else ask.fields[3], 0, 0
+                status = "TIMEOUT"
                 if ask is not None:
                     self._ledger.write(Said("timeout", resource, 0, *key, status="OK"))
             if ask is not None:
-                ask.status = "OFFERED" if code == EVENT_OFFERED else "TIMEOUT"
-                ask.token, ask.rev = token, rev
+                ask.status, ask.token, ask.rev = status, token, rev
                 self.acknowledged += 1
                 self._end(ask)
 

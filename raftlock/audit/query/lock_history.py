@@ -103,7 +103,7 @@ class Holding(Claimed):
     """False for an offer that was neither renewed nor released. It may still have been in use."""
     until: str | None = None
     waited_ms: float | None = None
-    """From acquire to offer; None if it did not wait, or was queued before the first record."""
+    """Its time in the queue; None if it did not wait, or was queued before the first record."""
     end: str = OPEN
     reason: str = ""
     ended_by: str | None = None
@@ -140,7 +140,7 @@ class Holding(Claimed):
 
 @dataclass(slots=True, kw_only=True)
 class Waiting(Claimed):
-    """A wait that ended without an offer, or is still in progress."""
+    """A wait that ended without a grant or an offer, or is still in progress."""
 
     owner: str | None
     session: int
@@ -214,15 +214,18 @@ class LockHistory:
         if token in self._held:
             self._held[token].refused += 1
 
-    def _offer(self, row: Row) -> Iterator[Episode]:
+    def _served(self, row: Row) -> Iterator[Episode]:
         waited = self._waiting.pop(_key(row), None)
-        offered = Holding(token=row["token"], offered=row["time"], taken_up=False)
+        if row["operation"] == "grant":
+            grant = Holding(token=row["token"], since=row["time"])
+        else:
+            grant = Holding(token=row["token"], offered=row["time"], taken_up=False)
         if waited is not None:
-            offered.address, offered.ttl_ms = waited.address, waited.ttl_ms
-            offered.names = waited.names
+            grant.address, grant.ttl_ms = waited.address, waited.ttl_ms
+            grant.names = waited.names
             if waited.since is not None:
-                offered.waited_ms = milliseconds(waited.since, row["time"])
-        yield from self._grant(row, offered)
+                grant.waited_ms = milliseconds(waited.since, row["time"])
+        yield from self._grant(row, grant)
 
     def _grant(self, row: Row, grant: Holding) -> Iterator[Episode]:
         grant.owner, grant.session = row.get("owner"), row.get("session")
@@ -324,7 +327,8 @@ class LockHistory:
 
 _HANDLERS: dict[str, Callable[[LockHistory, Row], Iterator[Episode]]] = {
     "acquire": LockHistory._acquire,
-    "offer": LockHistory._offer,
+    "grant": LockHistory._served,
+    "offer": LockHistory._served,
     "renew": LockHistory._renew,
     "change_ttl": LockHistory._change_ttl,
     "change_metadata": LockHistory._change_metadata,

@@ -216,9 +216,9 @@ class Tally:
         self.uses[resource].granted += 1
         self._events["granted"] += 1
 
-    def _offer(self, row: Row) -> None:
-        self._waited(_waiter(row), "offered")
-        # The time until the offer is accepted counts as part of the hold.
+    def _served(self, row: Row) -> None:
+        self._waited(_waiter(row), "granted" if row["operation"] == "grant" else "offered")
+        # The time until an offer is accepted counts as part of the hold.
         self._begin(row)
 
     def _waited(self, waiter: tuple[str, int, int, int], end: str) -> None:
@@ -275,7 +275,8 @@ class Tally:
 
 _HANDLERS: dict[str, Callable[[Tally, Row], None]] = {
     "acquire": Tally._acquire,
-    "offer": Tally._offer,
+    "grant": Tally._served,
+    "offer": Tally._served,
     "release": Tally._release,
     "expire": Tally._expire,
     "end": lambda tally, row: tally._ended(row, row.get("reason", "")),

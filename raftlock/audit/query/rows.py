@@ -65,7 +65,7 @@ _DERIVED = frozenset(
     | {r.ShardGenesis, r.SetShards, r.ReplaceShard}
 )
 _OK = int(Status.OK)
-_EFFECTS = ("session_end", "expire", "end", "offer", "timeout", "wait_end", "deadlock")
+_EFFECTS = ("session_end", "expire", "end", "grant", "offer", "timeout", "wait_end", "deadlock")
 _WITH_PROBLEM = frozenset(
     {Status.FORBIDDEN, Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, Status.OVERLOADED, Status.REFUSED}
 )
@@ -284,6 +284,7 @@ class _Batch:
         return row
 
     def _caused(self, request: r.Request, effects: Sequence[_Fields]) -> list[Row]:
+        self._current.update(one[2] for one in effects if one[0] == Effect.GRANTED)
         return [self._placed(_effect(request, *one)) for one in effects if one[0] != Effect.CLAIMS]
 
     def _placed(self, row: Row) -> Row:
@@ -418,8 +419,9 @@ def _effect(request: r.Request, code: int, *fields: Any) -> Row:
         reason = f"forced: {request.reason}"
     else:
         reason = _REASONS.get(type(request), "")
-    if code == Effect.OFFERED:
-        return _row("offer", "resource token owner session slot n", fields)
+    if code in (Effect.GRANTED, Effect.OFFERED):
+        operation = "grant" if code == Effect.GRANTED else "offer"
+        return _row(operation, "resource token owner session slot n", fields)
     if code == Effect.DEADLOCK:
         *waiter, cycle = fields
         return _row("deadlock", "resource owner session slot n", waiter) | {

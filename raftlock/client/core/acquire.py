@@ -158,6 +158,9 @@ class Acquire:
             self._finish(AcquireResult(status=Status.TIMEOUT))
         elif event[1] == Event.DEADLOCK:
             self._finish(deadlocked(event[6]))
+        elif len(event) > 9 and event[9] and not self._is_outdated(event[3]):
+            # `held`: a short wait has ended in a grant, so this is a late OK (L10).
+            self._granted(event[7], event[8])
         else:
             self._accept_offer(event[7], now_us)
 
@@ -228,13 +231,12 @@ class Acquire:
             return True
         if not known or status in _REFUSED:
             return self._refused(ask, answer)
-        session, in_session = self.session, not self.ttl_ms
-        session.hi = max(session.hi, answer[3])
+        self.session.hi = max(self.session.hi, answer[3])
         if status is Status.OK:
-            if in_session and answer[3] < session.hi:
-                # The response predates a session event that may have ended this grant (L9).
+            if self._is_outdated(answer[3]):
                 return False
-            return self._granted(ask, answer)
+            self._granted(answer[4], answer[5])
+            return True
         if status is Status.OFFERED:
             self._accept_offer(answer[4], self.client.now_us)
         elif status is Status.QUEUED:
@@ -268,21 +270,24 @@ class Acquire:
         else:
             self._refusal, self._overloaded = TOO_OLD, ("version", self._overloaded[1])
 
-    def _granted(self, ask: Call, answer: Answer) -> bool:
-        token, rev, now_us = answer[4], answer[5], self.client.now_us
-        ttl_us = self.ttl_ms * 1_000
+    def _is_outdated(self, count: int) -> bool:
+        """Return whether news of a grant predates a session event that may have ended it (L9)."""
+        return not self.ttl_ms and count < self.session.hi
+
+    def _granted(self, token: int, rev: int) -> None:
+        ask, now_us, ttl_us = self._ask, self.client.now_us, self.ttl_ms * 1_000
+        assert ask is not None
         if not ttl_us:
             self._make_handle(token, rev, 0, 0)
-            return True
-        # Count from the first attempt: a retry gets the recorded outcome and does not extend the
-        # lease.
+            return
+        # The news may have been on its way for any time, and a retry does not extend the lease. Only
+        # the first attempt is certain to precede the grant.
         deadline_us = ask.first_us + ttl_us - margin_us(ttl_us)
-        if now_us >= deadline_us:
+        if deadline_us - now_us < ttl_us // 2:
             self._accept_offer(token, now_us)
         else:
             next_renew_us = now_us if ask.attempts > 1 else ask.first_us + ttl_us // 3
             self._make_handle(token, rev, deadline_us, next_renew_us)
-        return True
 
     def _refused(self, ask: Call, answer: Answer) -> bool:
         if not answer[2] and answer[1] == Status.BAD_REQUEST and answer[3] == "session":
@@ -343,7 +348,7 @@ class Acquire:
             if status is Status.OK:
                 count = item[1]
                 self.session.hi = max(self.session.hi, count or 0)
-                if not self.ttl_ms and (count or 0) < self.session.hi:
+                if self._is_outdated(count or 0):
                     return False
                 ttl_us = self.ttl_ms * 1_000
                 deadline_us = sent_us + ttl_us - margin_us(ttl_us) if ttl_us else 0

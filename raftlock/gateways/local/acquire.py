@@ -6,7 +6,7 @@ With one, the key determines the session, and n is 1. Every lock has a TTL of it
 
 Without an idempotency key nobody can ask for the outcome again, so an abandoned acquire is cancelled until the cluster
 confirms it. With one, the caller may be retrying successfully through another node, so it is never cancelled here: the
-leader times the wait out, and an offer that nobody accepts passes to the next waiter (L10).
+leader times the wait out, an offer that nobody accepts passes on, and a grant after a short wait expires (L10).
 
 The gateway cannot know which grants a caller keeps, so an acquire names none, and never ends in DEADLOCK (P6).
 """
@@ -71,6 +71,8 @@ class Acquisition:
         self.unresolved = False
         """Whether the cluster may have a waiter or a grant that the caller does not know of."""
         self._attempts = 0
+        self._first_sent_s = 0.0
+        """When the key was first sent. No later time is certain to precede its grant."""
         self._wait_until_s = clock() + request.wait_ms / 1_000
         self._event_count = 0
         self._node_stops = False
@@ -140,7 +142,8 @@ class Acquisition:
         except QuotaExceeded:
             self.unresolved = self._in_log
             raise
-        self._in_log = True
+        if not self._in_log:
+            self._in_log, self._first_sent_s = True, reply.first_sent_s
         self._attempts += reply.attempts
         if (session := self._connection.session) is not None:
             session.used_s = reply.sent_s
@@ -151,14 +154,14 @@ class Acquisition:
             reply = await self._send_acquire()
             match reply.status:
                 case Status.OK:
-                    return await self._granted(reply)
+                    return await self._granted(reply.read(answers.Granted).token)
                 case Status.OFFERED:
                     return await self._renew(token=reply.read(answers.Granted).token)
                 case Status.QUEUED:
                     self.has_waited = True
                     self._event_count = reply.read(answers.Queued).count
-                    if token := await self._wait():
-                        return await self._renew(token)
+                    if event := await self._wait():
+                        return await (self._granted if event.held else self._renew)(event.token)
                 case _ if _session_is_gone(reply):
                     await self._replace_session()
                 case _:
@@ -190,11 +193,11 @@ class Acquisition:
 
     # Grants
 
-    async def _granted(self, reply: Reply) -> Lease:
-        token, request = reply.read(answers.Granted).token, self._request
-        deadline_s = lease_deadline_s(reply.first_sent_s, request.ttl_ms)
+    async def _granted(self, token: int) -> Lease:
+        request = self._request
+        deadline_s = lease_deadline_s(self._first_sent_s, request.ttl_ms)
         # With an idempotency key this may repeat an old outcome, and a repeat does not restart the lease.
-        if self.keyed or self._clock() >= deadline_s:
+        if self.keyed or deadline_s - self._clock() < request.ttl_ms / 2_000:
             return await self._renew(token)
         return Lease(request.resource, token, deadline_s, request.ttl_ms)
 
@@ -217,8 +220,8 @@ class Acquisition:
 
     # Waiting
 
-    async def _wait(self) -> int:
-        """Wait in the queue. Return the token of an offer, or 0 if the acquire must be repeated to learn its state."""
+    async def _wait(self) -> answers.OfferedEvent | None:
+        """Wait in the queue. Return the news of a grant or an offer, or None if the acquire must be repeated to learn its state."""
         poll_s = KEEP_ALIVE_S
         if self.keyed:
             poll_s = min(KEYED_POLL_S, self._request.ttl_ms / 4_000)
@@ -245,16 +248,16 @@ class Acquisition:
             if event is None:
                 is_over = self._node_stops or self._clock() >= self._connection.usable_until_s
                 if not is_over and not await self._nothing_missed():
-                    return 0
+                    return None
                 continue
             code = answers.Pushed.from_array(event).code
             if code == Event.OFFERED:
                 offer = answers.OfferedEvent.from_array(event)
-                return offer.token if self._is_ours(offer) else 0
+                return offer if self._is_ours(offer) else None
             if code == Event.TIMEOUT and self._is_ours(answers.TimeoutEvent.from_array(event)):
                 self.unresolved = False
                 raise self._timed_out()
-            return 0
+            return None
 
     def _is_ours(self, event: answers.OfferedEvent | answers.TimeoutEvent) -> bool:
         # An event can be late or repeated, and so be about the session's previous acquire.

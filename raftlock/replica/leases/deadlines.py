@@ -103,7 +103,7 @@ class Deadlines:
         )
 
     def granted(self, table: LockTable, grants: Sequence[Grant], now_us: int) -> None:
-        """Arm grants that an entry has offered, changed, renewed or forced to run out."""
+        """Arm grants that an entry has given to waiters, changed, renewed or forced to run out."""
         for grant in grants:
             if grant.state is GrantState.ENDING:
                 self._let_run_out(table, grant, now_us)

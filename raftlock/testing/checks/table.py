@@ -35,6 +35,7 @@ from raftlock_wire.requests import (
 from raftlock_wire.status import Status
 
 ACQUIRES = (Acquire, AcquireClaims)
+_BEGINNINGS = (Transition.GRANTED, Transition.OFFERED)
 DIGEST_EVERY = 16
 _CHECKED = ("dequeued", "events", "queued", "sessions_ended", "transitions")
 """The lists of `Applied` that are checked after each command."""
@@ -146,8 +147,8 @@ class TableChecks:
                 self._world.saw(situation)
             holdings.waiters[asked.key] = asked
             changed.append(asked)
-        offered = {_key(g) for what, g in added.transitions if what is Transition.OFFERED}
-        changed += [holdings.waiters.pop(key) for key in added.dequeued if key not in offered]
+        served = {_key(g) for what, g in added.transitions if what in _BEGINNINGS}
+        changed += [holdings.waiters.pop(key) for key in added.dequeued if key not in served]
         changed += [self._transition(request, what, grant) for what, grant in added.transitions]
         for resource in {resource: None for asked in changed for resource in asked.claims}:
             self._check_stored(table, resource)
@@ -197,13 +198,13 @@ class TableChecks:
 
     def _transition(self, request: Request, what: Transition, grant: Grant) -> Asked:
         """Record what has happened to a grant, and return what its acquire asked for."""
-        if what is Transition.GRANTED:
-            assert isinstance(request, ACQUIRES)
-            self._granted(grant.token, self._asked(request))
-        elif what is Transition.OFFERED:
-            if not self.holdings.is_waiting(_key(grant)):
-                raise Violation("first in first out", f"{grant} is offered, but was not waiting")
+        if what in _BEGINNINGS and self.holdings.is_waiting(_key(grant)):
             self._granted(grant.token, self.holdings.waiters[_key(grant)])
+        elif what in _BEGINNINGS:
+            asked = self._asked(request) if isinstance(request, ACQUIRES) else None
+            if asked is None or asked.key != _key(grant) or grant.offer:
+                raise Violation("first in first out", f"{grant} is served, but was not waiting")
+            self._granted(grant.token, asked)
         elif what is Transition.ENDING:
             self.holdings.let_run_out(grant.token, detached=grant.detached)
         elif what.is_end:

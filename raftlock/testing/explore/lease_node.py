@@ -41,8 +41,9 @@ TURNS_MAX = 20
 class AbstractLog:
     """A stand-in for `Raft` that changes only when the world says so."""
 
-    def __init__(self, node_id: NodeId) -> None:
+    def __init__(self, node_id: NodeId, entry_wall_us: int) -> None:
         self._node_id = node_id
+        self._entry_wall_us = entry_wall_us
         self.role = Role.FOLLOWER
         self.term = Term(0)
         self.leader_id = NO_NODE
@@ -110,6 +111,7 @@ class AbstractLog:
     def propose(self, kind: EntryKind, data: bytes, *, stamp_us: int, wall_us: int) -> Index:
         """Append an entry."""
         index = Index(len(self.log) + 1)
+        wall_us = max(wall_us, self.last_wall_us + self._entry_wall_us)
         self.log.append(Entry(index, self.term, kind, stamp_us, wall_us, data))
         return index
 
@@ -194,8 +196,8 @@ class LeaseNode:
     """A node as a function from inputs to client frames."""
 
     def __init__(self, built_of: Input) -> None:
-        """Start at time 0 with an empty log. `built_of` is (node id,)."""
-        self._raft = AbstractLog(built_of[0])
+        """Start at time 0 with an empty log. `built_of` is (node id, `entry_wall_us`)."""
+        self._raft = AbstractLog(*built_of)
         self._replica = Replica(
             config=ReplicaConfig(
                 node_id=built_of[0],

@@ -17,6 +17,8 @@ class LeaseBounds:
     slow: int = 0
     """The number of time steps that may pass while a frame, a commit or a timer is still pending."""
     session_ttl_ms: int = 60_000
+    entry_wall_us: int = 0
+    """How far each entry advances the wall clock, which makes waits long without steps of time."""
 
     def words(self) -> str:
         """Return the bounds as text."""

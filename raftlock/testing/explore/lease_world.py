@@ -45,7 +45,7 @@ class LeaseWorld:
     def start(self) -> State:
         """Return the state in which node 1 leads and every client has a session."""
         bounds = self._bounds
-        node = self._nodes.built((NodeId(1),))
+        node = self._nodes.built((NodeId(1), bounds.entry_wall_us))
         lines = tuple(
             Line(self._clients.built((c + 1, bounds.session_ttl_ms)), 0, 0, (), (), 0)
             for c in range(len(self._scripts))
@@ -284,7 +284,7 @@ class LeaseWorld:
     def _elect(self, world: LeaseState, j: int, log: tuple[Entry, ...]) -> LeaseState:
         term = world.term + 1
         if world.nodes[j] == NO_PART:
-            part = self._nodes.built((NodeId(j + 1),))
+            part = self._nodes.built((NodeId(j + 1), self._bounds.entry_wall_us))
             world = world._replace(nodes=(*world.nodes[:j], part, *world.nodes[j + 1 :]))
         agreed = (*world.agreed[:j], (0, 0), *world.agreed[j + 1 :])
         world = world._replace(term=term, leader=j, elections=world.elections - 1, agreed=agreed)

@@ -17,6 +17,11 @@ An unrenewed lease ends at its holder after two steps, and at the leader after t
 """
 SESSION_STEP_US = 400_000
 """The corresponding time step for 1 s sessions."""
+ENTRY_WALL_US = 1_000_000
+"""With this, a wait of more than two entries ends in an offer.
+
+In the other worlds, a wait ends in an offer if it spans a step of time, and otherwise in a grant.
+"""
 
 _OWN = Act("acquire", "r", 100)
 _WAIT = Act("acquire", "r", 100, 60_000)
@@ -127,12 +132,12 @@ WORLDS: dict[str, Callable[[str], World]] = {
     "writer-gives-up": lambda name: _leases(
         name,
         [[_READ, _RELEASE], [_WRITE_SOON, _GIVE_UP], [_READ]],
-        LeaseBounds(step_us=STEP_US, steps=1),
+        LeaseBounds(step_us=STEP_US, steps=1, entry_wall_us=ENTRY_WALL_US),
     ),
     "names-cancel": lambda name: _leases(
         name,
         [[_B_AND_A, _RELEASE], [_A_AND_B, _BREAK, _GIVE_UP], [_ONLY_B]],
-        LeaseBounds(step_us=STEP_US, steps=0),
+        LeaseBounds(step_us=STEP_US, steps=0, entry_wall_us=ENTRY_WALL_US),
     ),
     "election": lambda name: _fresh(name, RaftBounds(timeouts=2)),
     "election-uncommitted": lambda name: _uncommitted(name, RaftBounds(timeouts=1)),

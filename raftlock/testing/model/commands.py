@@ -44,7 +44,6 @@ class Model(KeyCommands):
     def __init__(self, *, steps_max: int) -> None:
         """`steps_max` is how many names of grants and waiters one command may remove."""
         super().__init__(steps_max=steps_max)
-        self.version = 1
         self._next_version = 1
         self._last_session = 0
         self._closed_slots: dict[int, int] = {}

@@ -6,6 +6,7 @@ briefly fit while its acquire still waits. A step is one name of a grant or wait
 
 from typing import Any
 
+from raftlock.locks.versions import SHORT_WAITS_SINCE
 from raftlock.testing.model.records import Acquire, Answer, Claim, Slot
 from raftlock.testing.model.state import State, fits
 from raftlock_wire import limits
@@ -20,6 +21,7 @@ class Granting:
 
     def __init__(self, *, steps_max: int) -> None:
         self.state = State()
+        self.version = 1
         self.token = 0
         self.events: list[Answer] = []
         """The events of the current entry."""
@@ -68,9 +70,16 @@ class Granting:
         )
         self._record(grant, Status.OFFERED if offer else Status.OK)
         self.transitions.append((Transition.OFFERED if offer else Transition.GRANTED, grant.token))
-        if offer:
-            fields = (grant.slot, grant.n, grant.resource, grant.token, grant.rev)
-            self._push(grant.session, Event.OFFERED, *fields)
+
+    def _grant_to_waiter(self, waiter: Acquire) -> None:
+        """Give a waiter a grant if its wait was short, and otherwise an offer (L10)."""
+        waited_us = self._wall_us - waiter.wall_us
+        ttl_ms = waiter.ttl_ms or self.state.sessions[waiter.session].ttl_ms
+        is_short = waited_us <= limits.SHORT_WAIT_MS_MAX * 1_000 and 3 * waited_us <= ttl_ms * 1_000
+        held = is_short and self.version >= SHORT_WAITS_SINCE
+        self._grant(waiter, offer=not held)
+        fields = (waiter.slot, waiter.n, waiter.resource, self.token, self._index, held)
+        self._push(waiter.session, Event.OFFERED, *fields)
 
     def _end(self, grant: Acquire, cause: Transition) -> None:
         """End a grant on all its names (P3), and serve their queues."""
@@ -101,11 +110,11 @@ class Granting:
             elif waiter:
                 self._dequeue(waiter)
                 if waiter.session in self.state.sessions:
-                    self._grant(waiter, offer=True)
+                    self._grant_to_waiter(waiter)
                 turns += waiter.names
 
     def _movable(self, name: str) -> Acquire | None:
-        """Return the first waiter if it gets an offer, or is of an ended session and in the way."""
+        """Return the first waiter if it is served, or is of an ended session and in the way."""
         state = self.state
         for first in state.queue(name)[:1]:
             if first.session in state.sessions:

@@ -21,6 +21,18 @@ BUGS: tuple[Mutant, ...] = (
         profiles=("network", "clock"),
     ),
     Mutant(
+        name="counted from the arrival of the grant",
+        breaks="a waiter's deadline ignores the time that its grant spent in transit (L10)",
+        edits=(
+            Edit(
+                f"{_ACQUIRE}.event",
+                "self._granted(event[7], event[8])",
+                "self._ask.first_us = now_us; self._granted(event[7], event[8])",
+            ),
+        ),
+        profiles=("network", "everything"),
+    ),
+    Mutant(
         name="a client that counts from its retry",
         breaks="the client counts from a retry, which returns the recorded grant without extending it (guarantee 10)",
         edits=(
@@ -72,14 +84,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an answer older than what is known makes a handle",
         breaks="a delayed response gives the client a lock that has since been detached from its session (L9)",
-        edits=(
-            Edit(
-                f"{_ACQUIRE}._answered",
-                "if in_session and answer[3] < session.hi:",
-                "if in_session and answer[3] < 0:",
-            ),
-            Edit(f"{_ACQUIRE}._accept_offer", "(count or 0) < self.session.hi", "(count or 0) < 0"),
-        ),
+        edits=(Edit(f"{_ACQUIRE}._is_outdated", "count < self.session.hi", "count < 0"),),
         directed="unit/client/core/test_client_counts.py::test_a_grant_with_a_count_below_the_largest_met_makes_no_handle",
     ),
     Mutant(

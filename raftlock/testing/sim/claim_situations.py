@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from raftlock.locks import Applied
 from raftlock.testing.checks.claims import Asked, Holdings
-from raftlock_wire.messages import Transition
+from raftlock_wire.answers import OfferedEvent
 from raftlock_wire.requests import EndDeadlock, Request
 
 
@@ -37,12 +37,15 @@ def of_waiter(holdings: Holdings, asked: Asked) -> Iterator[str]:
 
 def in_effects(request: Request, added: Applied) -> Iterator[str]:
     """Yield the situations in what one command did."""
-    offers = [grant for what, grant in added.transitions if what is Transition.OFFERED]
-    if len(offers) > 1:
+    served = [event for event in added.events if isinstance(event, OfferedEvent)]
+    tokens = {event.token for event in served}
+    if any(event.held for event in served):
+        yield "a short wait ends in a grant"
+    if len(served) > 1:
         yield "one command serves several waiters"
-    if any(len(grant.claims) > 1 for grant in offers):
+    if any(len(grant.claims) > 1 for _, grant in added.transitions if grant.token in tokens):
         yield "a waiter for several names is served"
-    if offers and len(offers) == len(added.transitions) < len(added.dequeued):
+    if served and len(served) == len(added.transitions) < len(added.dequeued):
         yield "a waiter leaves and those behind it are served"
     if isinstance(request, EndDeadlock):
         yield from _of_deadlock(request, is_ended=bool(added.dequeued))

@@ -73,6 +73,7 @@ SITUATIONS: tuple[str, ...] = (
     "a renewal group of several leases is renewed again",
     "a lease leaves a renewal group that goes on",
     "a lease of the logged class ends after a change of leader",
+    "a short wait ends in a grant",
     "an offer is taken up",
     "an offer is not taken up and passes on",
     "an offer outlives its leader",

@@ -69,8 +69,11 @@ async def test_waiters_and_watches_outlive_the_linked_node(tmp_path, how):
                 granted = await waiter
                 assert granted.get("lockToken", 0) > grant["lockToken"], granted
                 grant["lockToken"] = granted["lockToken"]
-            kinds = [kind for _ in waiters for kind, _ in await events.through("taken_up")]
-        assert kinds == ["ended", "offered", "taken_up"] * 2
+            await api.post("release", grant)
+            kinds = [kind for _ in range(3) for kind, _ in await events.through("ended")]
+        # A wait that has lasted long ends in an offer.
+        told = " ".join(kinds).replace("offered taken_up", "granted")
+        assert told == "ended granted ended granted ended"
 
 
 async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):

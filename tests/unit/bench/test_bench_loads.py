@@ -149,6 +149,17 @@ async def test_a_turnover_has_random_names_and_mixed_terms(monkeypatch: pytest.M
     assert len({str(one) for one in metadata if one}) == 400
 
 
+async def test_a_contender_releases_a_grant_without_renewing_it(monkeypatch):
+    contender, sent = Contender("r", Contest()), []
+    monkeypatch.setattr(contender, "send", sent.extend)
+    held = (0, Event.OFFERED, 7, 1, 0, 1, "r", 40, 3, True)
+
+    contender.acquire()
+    contender.answered([(1, Status.QUEUED, False, 0, 2), held, (1, Status.OK, True, 1, 40, 3)])
+
+    assert ([one[0] for one in sent], contender.grants) == ([Op.ACQUIRE, Op.RELEASE], 1)
+
+
 async def test_a_contender_accepts_its_offer_once_and_notices_a_repeated_token(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

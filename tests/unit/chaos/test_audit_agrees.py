@@ -143,6 +143,16 @@ def test_a_wait_is_told_by_its_queueing_its_offer_and_its_renewal(agree: Any) ->
     assert "twice" in agree(said, [queued, offered, renewed, {**renewed, "index": 4}])
 
 
+def test_an_acquire_that_is_ok_after_queueing_needs_the_record_of_its_grant(agree):
+    key = {"resource": "job", "owner": "me", "session": 1, "slot": 0, "n": 3}
+    said = [Said("acquire", "job", 13, 1, 0, 3, "me", "", "OK", 1)]
+    queued = row(1, "acquire", **key) | {"status": "QUEUED"}
+
+    assert agree(said, [queued, row(2, "grant", token=13, **key)]) == []
+    assert agree(said, [queued, row(2, "grant", token=14, **key)]) == ["told otherwise"]
+    assert agree(said, [queued, row(2, "offer", token=13, **key)]) == ["told otherwise"]
+
+
 def test_a_grant_ends_once(agree: Any) -> None:
     """A lock that was released does not expire as well."""
     expired = row(9, "expire", resource="order:2", token=12)

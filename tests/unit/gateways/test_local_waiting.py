@@ -11,6 +11,7 @@ from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import (
     CALLER,
+    GRANTED,
     NO_QUORUM,
     OFFERED,
     QUEUED,
@@ -44,6 +45,28 @@ def test_an_offer_is_taken_up_before_it_is_reported() -> None:
         # The attempt that was answered was sent 10 ms of backoff after the event.
         assert acquired.lease.deadline_s == pytest.approx(loop.time() + 10 - 0.105, abs=1e-6)
         assert core.names == ["open_session", "acquire", "renew", "renew"]
+
+    run(main)
+
+
+@pytest.mark.parametrize(
+    "event", [(*OFFERED, True), (0, int(Event.ROUTES_LOST))], ids=["event", "retry"]
+)
+@pytest.mark.parametrize(("waited_s", "renews"), [(1, False), (6, True)])
+def test_a_grant_after_a_wait_counts_from_the_first_acquire(event, waited_s, renews):
+    """With under half of its TTL left, it is renewed first (L10)."""
+
+    async def main() -> None:
+        core, clock = ScriptedCore(acquire=[QUEUED, GRANTED]), asyncio.get_running_loop().time
+        began_s = clock()
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=30), key=None, caller=CALLER))
+        await asyncio.sleep(waited_s)
+        core.push(core.ports[0], event)
+        acquired = await task
+
+        since_s = clock() if renews else began_s
+        assert acquired.lease.deadline_s == pytest.approx(since_s + 10 - 0.105, abs=1e-6)
+        assert ("renew" in core.names) == renews
 
     run(main)
 

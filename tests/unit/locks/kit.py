@@ -94,7 +94,7 @@ class Log:
         self.table = LockTable(versions)
         self.table.set_version(version)
         self.index = 0
-        self.skipped_us = 0
+        self.skipped_us = self._lingered_us = 0
         self.last = Applied()
         self.do(Op.GENESIS, token, logged_renewal_ttl_ms)
 
@@ -107,10 +107,13 @@ class Log:
         """Apply one entry of groups and return its answers."""
         self.index += 1
         stamp_us = self.skipped_us + self.index * 1_000
-        self.last = self.table.apply(
-            self.index, stamp_us, self.skipped_us + wall(self.index), typed(groups)
-        )
+        wall_us = self.skipped_us + self._lingered_us + wall(self.index)
+        self.last = self.table.apply(self.index, stamp_us, wall_us, typed(groups))
         return [tuples(answers) for answers in self.last.answers]
+
+    def linger(self, us: int = 3_000_000) -> None:
+        """Advance only the wall clock: by default, so far that every waiter gets an offer."""
+        self._lingered_us += us
 
     def open(self, *, nonce: int = 0, ttl_ms: int = 10_000, principal: str = "") -> int:
         """Open a session and return its id: 1 is the first."""

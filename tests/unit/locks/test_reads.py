@@ -39,6 +39,7 @@ def test_a_check_says_whether_a_token_is_the_current_grant(log: Log) -> None:
     log.acquire(holder, "r")
     log.queue(waiter, "r")
     held, other = check(log.table, "r", 1_001), check(log.table, "r", 1_000)
+    log.linger()
     log.release("r", 1_001)
 
     assert (free, held, other, check(log.table, "r", 1_002)) == (
@@ -186,6 +187,7 @@ def test_a_list_by_session_shows_locks_offers_what_was_cut_out_and_waiters(
     log.queue(session, "w", slot=9)
     log.queue(session, "v", slot=7)
     log.queue(session, "o", slot=8, ttl_ms=0)
+    log.linger()
     log.release("o", 1_001)
     # The later token is cut first: the order of a list is that of tokens all the same.
     log.force("c", 1_006, now=False)

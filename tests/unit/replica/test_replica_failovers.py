@@ -173,12 +173,30 @@ def test_a_leader_hands_over_for_its_disk_only_to_a_faster_one(slow: str, hands_
     assert (nodes.leader() != old) == hands_over
 
 
+@pytest.mark.parametrize(("fails_over", "expected_ms"), [(False, 3_500), (True, 5_000)])
+def test_a_grant_after_a_short_wait_has_its_whole_ttl_without_a_renewal(fails_over, expected_ms):
+    """It counts from its entry, or from the election of a leader that inherits it (L5, L10)."""
+    nodes, leader, conn, token = with_lock(ttl_ms=10_000)
+    waiter = nodes.connect(leader)
+    nodes.acquire(waiter, nodes.open(waiter, ttl_ms=60_000), ttl_ms=5_000, wait_ms=60_000)
+    nodes.run(1_000)
+    nodes.ask(conn, (RELEASE, 4, "r", token))
+    nodes.run(1_500)
+    if fails_over:
+        fail_over(nodes)
+
+    passed = nodes.until(lambda: not held(nodes), ms=6_000)
+
+    assert expected_ms - 20 <= passed <= expected_ms + LATE_MS
+
+
 def test_an_offer_has_its_time_again_after_a_failover() -> None:
     """Nobody may have heard of it: the new leader gives it min(ttl, 2 s) from the election (L5, L10)."""
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     waiter = nodes.connect(leader)
     other = nodes.open(waiter, ttl_ms=60_000)
     nodes.acquire(waiter, other, ttl_ms=60_000, wait_ms=60_000)
+    nodes.run(2_100)
     nodes.ask(conn, (RELEASE, 4, "r", token))
     nodes.run(1_500)
     fail_over(nodes)
@@ -195,6 +213,7 @@ def test_an_offer_that_nobody_takes_up_passes_on(ttl_ms: int, expected_ms: int) 
     waiter = nodes.connect(leader)
     session = nodes.open(waiter, ttl_ms=60_000)
     nodes.acquire(waiter, session, ttl_ms=ttl_ms, wait_ms=60_000)
+    nodes.run(2_100)
     nodes.ask(conn, (RELEASE, 4, "r", token))
 
     passed = nodes.until(lambda: not held(nodes), ms=3_000)
@@ -211,6 +230,7 @@ def test_an_offer_that_is_taken_up_is_a_lock(ttl_ms: int) -> None:
     waiter = nodes.connect(leader)
     session = nodes.open(waiter, ttl_ms=60_000)
     nodes.acquire(waiter, session, ttl_ms=ttl_ms, wait_ms=60_000)
+    nodes.run(2_100)
     nodes.ask(conn, (RELEASE, 4, "r", token))
     index = nodes.replicas[leader].raft.last_index
     answer = nodes.ask(waiter, renew(5, ("r", token + 1)))

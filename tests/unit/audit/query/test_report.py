@@ -45,7 +45,7 @@ def test_it_agrees_with_the_stories(seed: int) -> None:
         held_ms = sum(milliseconds(since or "", until) for since, until in over)
         assert (use.granted, use.queued, use.expired, round(use.held_ms, 3)) == (
             len(holds),
-            len(story) - len(holds) + sum(c.offered is not None for c in holds),
+            len(story) - len(holds) + sum(c.waited_ms is not None for c in holds),
             sum(c.end in (EXPIRED, NOT_TAKEN_UP) for c in holds),
             round(held_ms, 3),
         )

@@ -51,7 +51,7 @@ def test_every_operation_has_a_name_to_ask_for() -> None:
     """What commands are called, what they cause, and the counts; timers that did nothing are on a disk alone."""
     assert OPERATIONS == (
         "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "compact_keys", "deadlock",
-        "delete", "end", "expire", "force_release", "genesis", "grant_lease", "lease_end", "members", "membership", "new_life", "offer", "open_session",
+        "delete", "end", "expire", "force_release", "genesis", "grant", "grant_lease", "lease_end", "members", "membership", "new_life", "offer", "open_session",
         "promote_member", "put", "refusals", "release", "remove_member", "renew", "renewals", "replace_shard", "revoke_lease", "session_end", "set_settings",
         "set_shards", "set_version", "shorten_recovery_wait", "timeout", "wait_end", "write_keys",
     )  # fmt: skip
@@ -86,12 +86,30 @@ def test_a_refusal_says_who_holds() -> None:
     assert (row["status"], row["held_by"], row["held_by_token"]) == ("HELD", "o1", 1_001)
 
 
+def test_a_retry_in_the_entry_that_ends_a_short_wait_is_no_second_grant():
+    log = Log()
+    first, second = log.open(), log.open()
+    acquire(log, first, 1)
+    acquire(log, second, 1, wait_ms=9_000)
+    release = (int(Op.RELEASE), 1, "r", 1_001)
+    retry = (int(Op.ACQUIRE), 2, second, 0, 1, "r", "o2", 5_000, 9_000, None)
+
+    rows = of_entry(log, ("", "", release, retry))
+
+    assert [(row["operation"], row["token"], "repeated" in row) for row in rows] == [
+        ("release", 1_001, False),
+        ("grant", 1_002, False),
+        ("acquire", 1_002, True),
+    ]
+
+
 def test_an_expiry_says_whose_lock_ended_and_who_is_next() -> None:
     """A lease that ran out is an expire with its owner, and the offer that it led to a record of its own."""
     log = Log()
     first, second = log.open(), log.open()
     acquire(log, first, 1)
     acquire(log, second, 1, wait_ms=9_000)
+    log.linger()
     rev = log.table.lookup("r").rev  # type: ignore[union-attr]
 
     rows = did(log, Op.EXPIRE_LOCK, "r", 1_001, rev)
@@ -186,7 +204,7 @@ def test_every_command_has_its_names() -> None:
                 ):
                     assert row["owner"] == held.get(token, row["owner"])
                     owned.add(operation)
-                if operation == "offer" or (
+                if operation in ("grant", "offer") or (
                     operation == "acquire" and row["status"] == "OK" and "repeated" not in row
                 ):
                     assert token not in held

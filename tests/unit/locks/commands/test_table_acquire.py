@@ -245,6 +245,7 @@ def test_the_same_n_of_an_offer_is_offered_for_ever(log: Log) -> None:
     session, other = log.open(), log.open()
     log.acquire(session, "r")
     log.queue(other, "r")
+    log.linger()
     log.release("r", 1_001)
 
     before = log.queue(other, "r")
@@ -340,7 +341,7 @@ def test_an_acquire_takes_over_what_an_ended_session_held(log: Log) -> None:
 
 
 def test_an_acquire_meets_a_dead_lock_with_a_waiter(log: Log) -> None:
-    """The waiter comes first: it is offered the lock, and the acquire gets HELD by it."""
+    """The waiter comes first: it gets the lock, and the acquire gets HELD by it."""
     dead, waiter, session = log.open(), log.open(), log.open()
     log.acquire(dead, "r", ttl_ms=0)
     log.queue(waiter, "r")
@@ -354,7 +355,7 @@ def test_an_acquire_meets_a_dead_lock_with_a_waiter(log: Log) -> None:
             "granted": [("r", 1_002, 8)],
             "ended": [1_001],
             "dequeued": [(waiter, 0, 1)],
-            "events": [(0, Event.OFFERED, waiter, 1, 0, 1, "r", 1_002, 8)],
+            "events": [(0, Event.OFFERED, waiter, 1, 0, 1, "r", 1_002, 8, True)],
         },
     )
 

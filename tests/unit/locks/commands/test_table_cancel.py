@@ -64,7 +64,7 @@ def test_a_cancelled_grant_goes_to_the_next_waiter(log: Log) -> None:
 
     assert (log.token("r"), log.effects["events"]) == (
         1_002,
-        [(0, Event.OFFERED, waiter, 1, 0, 1, "r", 1_002, log.index)],
+        [(0, Event.OFFERED, waiter, 1, 0, 1, "r", 1_002, log.index, True)],
     )
 
 

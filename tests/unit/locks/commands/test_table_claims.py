@@ -224,7 +224,7 @@ def test_transitions_tell_the_life_of_a_grant():
     for step in (
         lambda: log.acquire(first, "r"),
         lambda: log.claim(second, READ, wait_ms=WAIT),
-        lambda: log.release("r", 1_001),
+        lambda: (log.linger(), log.release("r", 1_001)),
         lambda: log.renew("r", 1_002),
         lambda: log.force("r", 1_002, now=False),
         lambda: log.expire("r", 1_002, 7),

@@ -146,6 +146,7 @@ def test_at_expiry_on_an_offer_only_refuses_to_let_it_be_taken_up(log: Log, ttl_
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r")
     log.queue(waiter, "r", ttl_ms=ttl_ms)
+    log.linger()
     log.release("r", 1_001)
 
     log.force("r", 1_002, now=False)

@@ -14,6 +14,7 @@ def offered(log: Log, *, ttl_ms: int = 1_000) -> int:
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r")
     log.queue(waiter, "r", ttl_ms=ttl_ms)
+    log.linger()
     log.release("r", 1_001)
     return waiter
 

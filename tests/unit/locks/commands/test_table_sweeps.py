@@ -147,7 +147,7 @@ def test_a_release_passes_over_499_dead_waiters_and_a_sweep_goes_on(log: Log) ->
             [SweepSession(0, dead), SweepResource(0, "r")],
             Status.QUEUED,
         ),
-        [(0, Event.OFFERED, living, 1, 0, 1, "r", 1_002, log.index)],
+        [(0, Event.OFFERED, living, 1, 0, 1, "r", 1_002, log.index, True)],
         {},
     )
 

@@ -83,6 +83,7 @@ def full_table(version: int = INCREMENTS_SINCE) -> LockTable:
     log.cancel(second, slot=3)
     log.acquire(third, "offered")
     log.queue(second, "offered", slot=4)
+    log.linger()
     log.release("offered", log.token("offered"))
     log.queue(third, "offered", slot=5)
     log.do(Op.WAIT_TIMEOUT, third, 5, 1)

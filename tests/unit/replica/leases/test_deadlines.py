@@ -63,6 +63,7 @@ def test_a_new_leader_arms_each_kind_from_where_it_counts() -> None:
     log.queue(other, "r")
     log.acquire(other, "o", slot=1)
     log.acquire(session, "o", slot=4, ttl_ms=60_000, wait_ms=7_000)
+    log.linger()
     log.release("o", 1_005)
 
     leases = elected(log)
@@ -344,6 +345,7 @@ def test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_
     log, _ = table_with()
     log.acquire(log.open(ttl_ms=30_000), "r", ttl_ms=ttl_ms, wait_ms=9_000)
     leases = elected(log)
+    log.linger()
     log.release("r", 1_001)
     applied(leases, log, ELECTED_US)
     # Both are in the log before either is applied: its majority took longer than the offer.
@@ -449,6 +451,7 @@ def test_at_expiry_on_what_is_not_armed_yet_gives_what_every_lease_has(
     stamp_us = log.table.stamp_us
     if kind == "offer":
         log.acquire(log.open(), "r", ttl_ms=86_400_000, wait_ms=9_000)
+        log.linger()
         log.release("r", 1_001)
         token = 1_002
     leases = elected(log, armed=False)
@@ -470,6 +473,7 @@ def test_an_offer_has_its_time_and_a_lock_taken_up_its_own(ttl_ms: int, expected
     log, _ = table_with()
     log.acquire(log.open(ttl_ms=30_000), "r", ttl_ms=ttl_ms, wait_ms=9_000)
     leases = elected(log)
+    log.linger()
     log.release("r", 1_001)
     applied(leases, log, ELECTED_US)
     offered = leases.locks.get(1_002)

@@ -73,6 +73,7 @@ def test_every_kind_of_change_and_cause_is_told(nodes):
     token = ann.hold("r")
     bob.acquire("r", ttl_ms=100, wait_ms=60_000)
     bob.acquire("r", ttl_ms=300, wait_ms=60_000)
+    nodes.run(200)
     ann.release("r", token)
     nodes.until(lambda: nodes.table().token == token + 2)
     bob.ask(Op.RENEW, (("r", token + 2),))

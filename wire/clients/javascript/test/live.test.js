@@ -346,7 +346,12 @@ test(
     assert.notEqual(b.router.first.cluster.current.address, address);
     await Promise.all([next.release(), inSession.release()]);
     const changes = [(await pending).value];
-    for await (const change of watch) if (changes.push(change) === 5) break;
+    for await (const change of watch) {
+      changes.push(change);
+      if (change.kind === "ended" && change.token === next.token) break;
+    }
+    // A wait that has lasted long ends in an offer.
+    const begins = changes[2].offer ? ["offered", "taken_up"] : ["granted"];
 
     assert.deepEqual(start, ["reset", "synced"]);
     assert.deepEqual(
@@ -354,8 +359,7 @@ test(
       [
         ["granted", own.token],
         ["ended", own.token],
-        ["offered", next.token],
-        ["taken_up", next.token],
+        ...begins.map((kind) => [kind, next.token]),
         ["ended", next.token],
       ],
     );

@@ -409,6 +409,46 @@ ruled("an offer whose RENEW is answered after its lease is no lock yet", async (
   assert.deepEqual([lock.held, node.asked(Op.RENEW).length], [true, 2]);
 });
 
+/** Queue an acquire, push `events` after `ms`, and return its lock. */
+async function served({ node, clock, client }, options, ms, ...events) {
+  node.script[Op.ACQUIRE] = () => [QUEUED, false, 0, 1];
+  node.script[Op.RENEW] = () => item(OK, 2, 6, options.ttl ?? 0, TTL);
+  const acquiring = client.withLock("x", { ...options, wait: 60_000 }, (lock) => ({
+    deadline: lock.lease.deadline,
+    renewals: node.asked(Op.RENEW).length,
+  }));
+  while (node.asked(Op.ACQUIRE).length === 0) await settle();
+  await clock.advance(ms);
+  for (const event of events) node.push(...event);
+  await settle();
+  return await acquiring;
+}
+const turn = (...held) => [Event.OFFERED, 7, 1, 0, 1, "x", 50, 5, ...held];
+
+ruled("a grant after a short wait counts from the first attempt, without a RENEW", async (it) => {
+  const deadline = it.clock.now() + TTL - MARGIN;
+
+  assert.deepEqual(await served(it, { ttl: TTL }, 300, turn(true)), { deadline, renewals: 0 });
+});
+
+for (const [what, ms, event] of [
+  ["a grant with under half its TTL left", 500, turn(true)],
+  ["an offer", 0, turn(false)],
+  ["an older server's offer", 0, turn()],
+]) {
+  ruled(`${what} is renewed before its block begins`, async (it) => {
+    const deadline = it.clock.now() + ms + TTL - MARGIN;
+
+    assert.deepEqual(await served(it, { ttl: TTL }, ms, event), { deadline, renewals: 1 });
+  });
+}
+
+for (const later of [[], [[Event.LOST, 7, 2, "y", 49]]]) {
+  ruled(`a session-bound grant is renewed first if ${later.length} events overtook it`, async (it) => {
+    assert.equal((await served(it, {}, 0, ...later, turn(true))).renewals, later.length);
+  });
+}
+
 ruled("an offer that passed on is no lock: it is asked for anew", async (it) => {
   const { node, clock, client } = it;
   node.script[Op.ACQUIRE] = (_session, _slot, n) =>

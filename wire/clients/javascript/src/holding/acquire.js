@@ -159,9 +159,7 @@ export class Acquire {
       if (!answer) return this.#unanswered(last);
       switch (answer.status) {
         case Status.OK: {
-          if (this.wish.ttl > 0) return this.#granted(answer);
-          if (answer.count >= this.session.hi) return this.#inSession(answer.token, answer.rev);
-          // Something happened to the session that may concern this grant (rule L9).
+          if (!this.#outdated(answer)) return this.#granted(answer);
           await this.clock.sleep(pauses.next(), this.stopping.signal);
           break;
         }
@@ -174,6 +172,8 @@ export class Acquire {
           if (woken.code === Event.TIMEOUT)
             return { refused: new NotAcquired(this.label, { reason: "timeout" }) };
           if (woken.code === Event.DEADLOCK) return this.#deadlocked(woken.cycle);
+          // A short wait ends in a grant, of which the event is a late OK (rule L10).
+          if (woken.held && !this.#outdated(woken)) return this.#granted(woken);
           return this.#takeUp(woken.token, pauses);
         }
         default:
@@ -273,14 +273,26 @@ export class Acquire {
   }
 
   /**
-   * Granted at once, with a lease of its own: counted from the FIRST attempt, for a recorded
-   * outcome re-arms nothing.
+   * Whether news of a grant predates an event of the session that may have ended it (rule L9).
    *
-   * @param {Answer} answer @returns {Promise<Outcome> | Outcome}
+   * @param {Record<string, any>} news an answer or an event
+   */
+  #outdated({ count }) {
+    return this.wish.ttl === 0 && count < this.session.hi;
+  }
+
+  /**
+   * A lease counts from the FIRST attempt, which alone is certain to precede the grant: the news may
+   * have been on its way for any time, and a recorded outcome re-arms nothing.
+   *
+   * @param {Record<string, any>} news an answer or an event @returns {Promise<Outcome> | Outcome}
    */
   #granted({ token, rev }) {
-    const deadline = this.first + this.wish.ttl - margin(this.wish.ttl);
-    if (this.clock.now() >= deadline) return this.#takeUp(token, new Backoff(this.cluster.random));
+    const { ttl } = this.wish;
+    if (ttl === 0) return this.#inSession(token, rev);
+    const deadline = this.first + ttl - margin(ttl);
+    if (deadline - this.clock.now() < ttl / 2)
+      return this.#takeUp(token, new Backoff(this.cluster.random));
     return { grant: { token, rev, deadline, renewNow: this.attempts > 1 } };
   }
 

@@ -170,6 +170,7 @@ export const OPTIONAL_FIELDS = new Set([
   "claim_limit",
   "names",
   "offer",
+  "held",
   "rate_max",
   "shards",
 ]);
@@ -305,7 +306,7 @@ export const CHANGE_FIELDS = [
 
 /** The elements of events from 2 on. @type {Record<number, string[]>} */
 export const EVENT_FIELDS = {
-  [Event.OFFERED]: ["session", "count", "slot", "n", "resource", "token", "rev"],
+  [Event.OFFERED]: ["session", "count", "slot", "n", "resource", "token", "rev", "held"],
   [Event.TIMEOUT]: ["session", "count", "slot", "n"],
   [Event.LOST]: ["session", "count", "resource", "token", "forcing"],
   [Event.CUT]: ["session", "count", "resource", "token", "forcing"],
