@@ -33,21 +33,19 @@ x-node: &node
 
 services:
   # Lets empty nodes form a cluster, once for each container that `up` creates. A restart must not: the nodes may have
-  # lost their data while their locks are still held.
+  # lost their data while their locks are still held. It keeps running, because `up --wait` fails if a service exits.
   new-cluster:
     <<: *node
-    # Only this service builds the image, because concurrent builds of one tag fail.
-    build: .
-    restart: "no"
     read_only: false
     network_mode: none
     healthcheck: {disable: true}
-    entrypoint: [sh, -c, "test -e /var/tmp/done || touch /var/tmp/done /var/lib/raftlock/new-cluster"]
+    entrypoint: [tini, --, sh, -c]
+    command: ["test -e /var/tmp/done || touch /var/tmp/done /var/lib/raftlock/new-cluster; exec sleep infinity"]
     volumes: ["data1:/var/lib/raftlock"]
   n1:
     <<: *node
-    depends_on:
-      new-cluster: {condition: service_completed_successfully}
+    # Only this service builds the image, because concurrent builds of one tag fail.
+    build: .
     environment:
       <<: *cluster
       RAFTLOCK_NODE_ID: "1"

@@ -34,6 +34,7 @@ class Project:
 
     def __init__(self, command: list[str], folder: Path, tag: str) -> None:
         self._command = command
+        self._tag = tag
         self._file = folder / "compose.yaml"
         self._name = f"raftlock-compose-{os.getpid()}"
         ports = free_ports(9)
@@ -72,6 +73,13 @@ class Project:
         for node_id in NODES:
             wait_for(lambda n=node_id: is_ready(self.url(n)), f"node {node_id} is ready")  # type: ignore[misc]
 
+    def empty_volumes(self, engine: Engine) -> None:
+        """Delete the data of the stopped nodes."""
+        for node_id in NODES:
+            volume = f"--volume={self._name}_data{node_id}:/var/lib/raftlock"
+            words = ("/var/lib/raftlock", "-mindepth", "1", "-delete")
+            engine.call("run", "--rm", volume, "--entrypoint=find", self._tag, *words)
+
     def has_logged(self, word: str) -> bool:
         """Return whether a word is in node 1's log."""
         done = self.call("logs", "n1")
@@ -100,7 +108,7 @@ class Project:
         return found
 
 
-def run(project: Project) -> None:
+def run(project: Project, engine: Engine) -> None:
     """Use it in two lives: what the first one acquired is held in the second, under the same tokens."""
     began = time.monotonic()
     project.up(advertise="127.0.0.1")
@@ -125,8 +133,8 @@ def run(project: Project) -> None:
     say(f"ok    {time.monotonic() - began:5.1f} s  down and up again: the volumes kept all")
 
     began = time.monotonic()
-    for node_id in NODES:
-        project.call("exec", "-T", f"n{node_id}", "find", "/var/lib/raftlock", "-mindepth", "1", "-delete")  # fmt: skip
+    project.call("stop")
+    project.empty_volumes(engine)
     project.call("restart")
     wait_for(lambda: project.has_logged("not_bootstrapped"), "the emptied nodes wait")
     expect(not any(is_ready(project.url(n)) for n in NODES), "a restart formed a new cluster")
@@ -171,7 +179,7 @@ def main() -> None:
         project = Project(command, Path(folder), options.tag)
         code = 0
         try:
-            run(project)
+            run(project, engine)
             say("compose-test: passed")
         except (WrongAnswer, EngineError) as error:
             say(f"FAIL  {error}")

@@ -100,10 +100,9 @@ def init(
 ) -> None:
     """Write the certificates and configuration of a secure cluster.
 
-    Each node gets a folder to copy to its machine. Once all nodes are started, they form the cluster: the first
-    node's data directory has a `new-cluster` file, which that uses up. The folder
-    `admin` has the administrator's API key and the keys of the CAs: keep it private, and off the nodes. Existing
-    folders are never overwritten.
+    Each node gets a folder to copy to its machine. Once all nodes are started, they form the cluster and
+    delete the file `new-cluster` from the first node's data directory. The folder `admin` has the administrator's API
+    key and the keys of the CAs: keep it private, and off the nodes. Existing folders are never overwritten.
 
     \b
     Examples:
