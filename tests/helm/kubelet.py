@@ -196,6 +196,7 @@ class Kubelet:
         variables = pod_files.environment(self._namespace, pod.spec)
         self._update_volumes(pod, ("secret", "configMap", "downwardAPI", "projected"))
         folders = {volume["name"]: self._volume_folder(pod, volume) for volume in spec["volumes"]}
+        command = container.get("command", ())
         mounts = [
             f"--volume={folders[m['name']]}:{m['mountPath']}:{'ro' if m.get('readOnly') else 'rw'}"
             for m in container["volumeMounts"]
@@ -209,7 +210,8 @@ class Kubelet:
             # Podman would make /tmp writable, and the kubelet does not.
             "--tmpfs=/tmp:ro", "--tmpfs=/var/tmp:ro",
             *(f"--env={name}={value}" for name, value in variables.items()),
-            container["image"], *(pod_files.expand(argument, variables) for argument in container["args"]),
+            *([f"--entrypoint={command[0]}"] if command else []), container["image"],
+            *(pod_files.expand(argument, variables) for argument in (*command[1:], *container["args"])),
         )  # fmt: skip
 
     def _volume_folder(self, pod, volume):

@@ -48,6 +48,10 @@ class Namespace:
     def all(self, kind):
         return {item["metadata"]["name"]: item for item in self.get(kind, "")["items"]}
 
+    def node_pods(self):
+        found = self.get("pods", "?labelSelector=app.kubernetes.io/component=node")
+        return {pod["metadata"]["name"]: pod for pod in found["items"]}
+
     def create(self, kind, body):
         return self.api.post(self.path(kind), json=body).raise_for_status().json()
 

@@ -1,6 +1,7 @@
 """The life of one release, as docs/kubernetes.md tells it, with its pods in containers. The tests run in order."""
 
 import os
+import re
 import socket
 import ssl
 
@@ -14,7 +15,7 @@ from raftlock_wire.shards import shard_of
 from tests.e2e.moto_store import moto  # noqa: F401
 from tests.helm.control_plane import Refused
 from tests.helm.kubelet import Kubelet
-from tests.helm.namespace import Namespace, example
+from tests.helm.namespace import MANUAL, Namespace, example
 from tests.tools import unavailable
 
 DOMAIN = "raftlock-nodes.locks.svc.cluster.local"
@@ -170,8 +171,9 @@ def logs_on_failure(request, release):
             print(f"--- {pod.name}\n{release.kubelet.logs(pod)[-4000:]}")  # noqa: T201
 
 
-def test_the_cluster_forms_by_itself_and_grants_locks_only_with_a_key(release):
+def test_the_cluster_forms_at_the_install_and_grants_locks_only_with_a_key(release):
     release.wait_for_pods(1, 2, 3)
+    release.wait_for_jobs("raftlock-bootstrap")
     assert release.admin("lock", "demo", "--", "echo", "locked") == "locked\n"
     assert release.kubelet.exec("raftlock-1", "raftlock", "status").returncode == 0
     assert release.acquire(2, "demo", key=None).status_code in (401, 403)
@@ -369,3 +371,17 @@ def test_one_shard_is_restored_while_the_other_keeps_its_locks(release, moto):  
     assert int(release.admin("lock", NAME_ON[1], "--", "printenv", "RAFTLOCK_TOKEN")) > lost
     release.admin("check", NAME_ON[0], f"--token={kept}")
     assert release.pod(1) is survivor
+
+
+def test_pods_that_lost_all_volumes_wait_for_the_manuals_command(release):
+    namespace, nodes = release.namespace, (1, "s1-1")
+    selector = "--selector=app.kubernetes.io/component=node"
+    namespace.kubectl("delete", "pvc", selector, "--wait=false")
+    namespace.kubectl("delete", "pod", selector)
+    release.wait_for_pods(*nodes, probe="livenessProbe")
+    (command,) = re.findall(r"`kubectl exec raftlock-1 -- (touch .*?)`", MANUAL)
+    for node in nodes:
+        pod = release.pod(node)
+        release.wait(lambda pod=pod: "not_bootstrapped" in release.kubelet.logs(pod), "it waits")
+        assert release.kubelet.exec(pod.name, *command.split()).returncode == 0
+    release.wait_for_pods(*nodes)

@@ -2,9 +2,12 @@
 
 import hashlib
 import json
+import re
 import shutil
 import subprocess
+import time
 import tomllib
+from datetime import UTC, datetime
 
 import pytest
 import yaml
@@ -14,7 +17,7 @@ from deploy.cluster import wait_for
 from deploy.engine import ROOT
 from tests.helm import pod_files
 from tests.helm.control_plane import CHART, Refused
-from tests.helm.namespace import example
+from tests.helm.namespace import MANUAL, example
 from tests.tools import unavailable
 
 KEPT = ("raftlock-ca", "raftlock-tls", "raftlock-admin-key")
@@ -71,6 +74,74 @@ def test_upgrades_that_would_break_the_cluster_are_refused(namespace):
         namespace.helm("upgrade")
 
 
+def test_only_the_first_install_forms_a_cluster(namespace):
+    own = {"existingSecret": "mine"}
+    assert "kind: Job" not in namespace.helm("template", tls=own, access=own)
+    assert "new-cluster" not in namespace.helm("install")
+    assert "raftlock-bootstrap" in namespace.all("jobs")
+    wait_for(lambda: namespace.all("persistentvolumeclaims"), "a claim exists")
+    namespace.helm("upgrade")
+    assert not namespace.all("jobs")
+    namespace.uninstall()
+    assert "touch /var/lib/raftlock/raftlock/new-cluster" in namespace.helm("install")
+    assert not namespace.all("jobs")
+
+
+@pytest.mark.parametrize(("minutes", "forms"), [(0, True), (61, False)])
+def test_the_job_that_a_later_rollback_brings_back_forms_nothing(namespace, minutes, forms):
+    manifest = json.loads(namespace.helm("install", "--dry-run=server", "--output=json"))[
+        "manifest"
+    ]
+    (job,) = (one for one in yaml.safe_load_all(manifest) if one and one["kind"] == "Job")
+    (script,) = job["spec"]["template"]["spec"]["containers"][0]["args"]
+    now = int(time.time()) + minutes * 60
+    programs = f"date() {{ echo {now}; }}; raftlock() {{ echo formed; }}; "
+    said = subprocess.check_output(["sh", "-ec", programs + script], text=True)
+    assert (said == "formed\n") == forms
+
+
+def test_an_upgrade_stops_no_ready_pod_beside_an_unready_one(namespace):
+    def report_ready(*node_ids):
+        for n in (1, 2, 3):
+            now = datetime.now(UTC).isoformat()
+            conditions = [
+                {"type": "Ready", "status": str(n in node_ids), "lastTransitionTime": now}
+            ]
+            patch = json.dumps({"status": {"phase": "Running", "conditions": conditions}})
+            namespace.kubectl("patch", f"pod/raftlock-{n}", "--subresource=status", "-p", patch)
+
+    def uids():
+        return {name: pod["metadata"]["uid"] for name, pod in namespace.node_pods().items()}
+
+    namespace.helm("install")
+    wait_for(lambda: len(uids()) == 3, "the pods exist")
+    first = uids()
+    report_ready(2, 3)
+    with pytest.raises(Refused, match="Pod raftlock-1 is not ready"):
+        namespace.helm("upgrade", config={"log_level": "debug"})
+    namespace.helm("upgrade", tls={"serial": 2})
+
+    # The controller begins with the highest pod, so that one may be repaired by an upgrade.
+    report_ready(1, 2)
+    namespace.helm("upgrade", config={"log_level": "debug"}, minReadySeconds=3600)
+    wait_for(lambda: uids().get("raftlock-3") not in (None, first["raftlock-3"]), "3 is replaced")
+    report_ready(1, 2, 3)
+    status = lambda: namespace.get("statefulsets", "raftlock")["status"]  # noqa: E731
+    wait_for(lambda: status().get("readyReplicas") == 3, "the controller has seen it, and pauses")
+    second = uids()
+    assert second | {"raftlock-3": first["raftlock-3"]} == first
+
+    report_ready(1, 3)
+    (by_hand,) = re.findall(r"kubectl patch statefulset raftlock --patch '(.*)'", MANUAL)
+    namespace.kubectl("patch", "statefulset", "raftlock", "--patch", by_hand)
+    namespace.helm("upgrade", config={"log_level": "warning"})
+    namespace.kubectl("delete", "pod", "raftlock-2", "--wait=false")
+    wait_for(lambda: uids().get("raftlock-2") not in (None, second["raftlock-2"]), "2 is replaced")
+    assert uids() | {"raftlock-2": second["raftlock-2"]} == second
+    config = namespace.get("pods", "raftlock-2")["metadata"]["annotations"]["raftlock/config"]
+    assert tomllib.loads(config)["log_level"] == "warning"
+
+
 def test_a_restore_takes_no_old_volume_and_must_succeed_before_nodes_start(namespace):
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     namespace.create(
@@ -107,13 +178,13 @@ def test_users_text_and_numbers_arrive_unchanged(namespace):
 def test_an_empty_list_of_clients_does_not_open_the_ports(namespace):
     namespace.helm("install", networkPolicy={"clients": []})
     for rule in namespace.get("networkpolicies", "raftlock")["spec"]["ingress"]:
-        (peer,) = rule["from"]
-        assert peer["podSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "raftlock"
+        labels = [peer["podSelector"]["matchLabels"] for peer in rule["from"]]
+        assert {one["app.kubernetes.io/instance"] for one in labels} == {"raftlock"}
 
 
 def test_the_production_values_give_restricted_pods_and_all_alerts(namespace, tmp_path):
     namespace.helm("install", **example("values.yaml"))
-    wait_for(lambda: len(namespace.all("pods")) == 3, "three pods are admitted, none of them ready")
+    wait_for(lambda: len(namespace.node_pods()) == 3, "three pods are admitted, none of them ready")
     spread = namespace.get("pods", "raftlock-1")["spec"]["topologySpreadConstraints"]
     assert [constraint["whenUnsatisfiable"] for constraint in spread] == ["DoNotSchedule"] * 2
 

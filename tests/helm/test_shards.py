@@ -30,12 +30,12 @@ VALUES = {
 def sharded(control_plane):
     namespace = Namespace(control_plane, "sharded")
     namespace.helm("install", **VALUES)
-    wait_for(lambda: namespace.all("pods").keys() == PODS, "nine pods are admitted")
+    wait_for(lambda: namespace.node_pods().keys() == PODS, "nine pods are admitted")
     return namespace
 
 
 def selected(namespace, labels):
-    pods = namespace.all("pods").items()
+    pods = namespace.node_pods().items()
     return {name for name, pod in pods if labels.items() <= pod["metadata"]["labels"].items()}
 
 
@@ -47,7 +47,7 @@ def settings_of(namespace, pod):
 
 def test_every_pod_knows_its_shard_and_each_shard_prefers_one_leader(sharded):
     preferred = set()
-    for name, pod in sharded.all("pods").items():
+    for name, pod in sharded.node_pods().items():
         variables, config = settings_of(sharded, pod)
         own = variables["RAFTLOCK_SHARD_PEERS"].split(";")[config["shard"]].split(",")
         assert variables["RAFTLOCK_PEERS"] == "1={},2={},3={}".format(*own)
@@ -89,6 +89,15 @@ def test_prometheus_gets_the_shard_and_expects_every_pod(sharded):
     assert (endpoint["relabelings"][-1]["targetLabel"], discovered[source]) == ("shard", "2")
     (missing,) = sharded.get("prometheusrules", "raftlock")["spec"]["groups"][-1]["rules"]
     assert missing["expr"].endswith(" < 9")
+
+
+def test_the_install_forms_every_shard_and_the_policy_admits_its_job(sharded):
+    pod = sharded.get("jobs", "raftlock-bootstrap")["spec"]["template"]
+    (script,) = pod["spec"]["containers"][0]["args"]
+    for name in SETS:
+        assert sharded.get("configmaps", f"{name}-members")["data"]["RAFTLOCK_PEERS"] in script
+    admitted = sharded.get("networkpolicies", "raftlock")["spec"]["ingress"][0]["from"][-1]
+    assert admitted["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
 
 
 def test_a_running_shard_is_not_restored(sharded):
@@ -143,9 +152,11 @@ def test_the_scheduler_separates_a_shards_nodes_and_the_leaders(
         namespace.create("pods", probe)
         wait_for(machines, "the scheduler works")
         namespace.helm("install", shards=shards, spread={"zones": mode, "hosts": mode}, **values)
-        wait_for(lambda: len(machines()) == 1 + 3 * shards, "the pods are scheduled")
+        wait_for(lambda: len(machines()) == 2 + 3 * shards, "the pods are scheduled")
 
-    placed = {name: machine for name, machine in machines().items() if name != "invoices"}
+    placed = {
+        name: machine for name, machine in machines().items() if name in namespace.node_pods()
+    }
     in_zone = Counter((name[:-2], machine.split("-")[-2]) for name, machine in placed.items())
     assert set(in_zone.values()) == {1}
     assert len({machine for name, machine in placed.items() if name.endswith("-1")}) == shards

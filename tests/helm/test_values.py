@@ -61,6 +61,11 @@ def test_wrong_values_are_refused(empty, values, message):
     assert empty.all("secrets") == {}
 
 
+def test_a_controller_that_ignores_the_pause_between_pods_is_refused(empty):
+    with pytest.raises(Refused, match="kubeVersion"):
+        empty.helm("template", "--kube-version=1.33.5")
+
+
 def test_no_secret_is_generated_where_helm_cannot_see_the_old_ones(empty):
     own = {"existingSecret": "mine"}
     with pytest.raises(Refused, match=r"supply your own Secret in tls\.existingSecret"):

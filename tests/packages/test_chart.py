@@ -83,6 +83,11 @@ def test_the_rendered_pod_grants_a_lock_over_tls(server, tmp_path):
         for name, text in volumes.get(mount["name"], {}).items():
             (folder / name).write_text(text)
 
+    # `helm template` renders no job that forms the cluster.
+    data = tmp_path / variables["RAFTLOCK_DATA_DIR"]
+    data.mkdir()
+    (data / "new-cluster").touch()
+
     environment = user_environment(**variables)
     with subprocess.Popen([raftlock, *container["args"]], cwd=tmp_path, env=environment) as node:
         try:

@@ -129,6 +129,7 @@ backup:
   serviceAccountAnnotations: {}
   # A backup that takes longer is stopped, so that it does not block the following ones.
   deadlineSeconds: 1800
+  # Also for the job that forms the cluster.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}

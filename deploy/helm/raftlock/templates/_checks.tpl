@@ -141,7 +141,6 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- /* Empty nodes would form a new cluster, which would not wait for the old one's leases to expire. */}}
 {{- if and $job (not $isRestoring) (not (dig "status" "succeeded" 0 $job)) }}
 {{- fail (printf "The restore has not succeeded, so the nodes must not start. See `kubectl logs --namespace %s job/%s-restore`." $namespace $name) }}
 {{- end }}
@@ -157,14 +156,54 @@
 {{- $flag := ternary (printf " --shard %d" (last .)) "" (not (empty (include "raftlock.isSharded" $root))) }}
 {{- if $root.Release.IsUpgrade }}
 {{- range $id := untilStep (add1 $root.Values.replicas | int) 8 1 }}
-{{- $pod := lookup "v1" "Pod" $root.Release.Namespace (printf "%s-%d" $name $id) }}
-{{- range dig "status" "conditions" list $pod }}
-{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- if include "raftlock.isReady" (lookup "v1" "Pod" $root.Release.Namespace (printf "%s-%d" $name $id)) }}
 {{- fail (printf "replicas is %v, but node %d is ready, so it is still a member. Keep the number of replicas, or run `raftlock members remove %d%s` and wait until its pod is not ready." $root.Values.replicas $id $id $flag) }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/*
+With parallel pod management, the controller replaces the pods from the highest down, and waits only for those above the
+next one. So it would stop a ready pod beside a lower one that is not, which can cost the quorum. Takes the root
+context, a shard and the digest of its new pod template.
+*/}}
+{{- define "raftlock.checkRollout" -}}
+{{- $namespace := (first .).Release.Namespace }}
+{{- $name := include "raftlock.shardName" (initial .) }}
+{{- $set := lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- $rolls := eq (dig "spec" "updateStrategy" "type" "" $set) "RollingUpdate" }}
+{{- if and $rolls (ne (dig "metadata" "annotations" "raftlock/pod-template" "" $set) (last .)) }}
+{{- $unready := "" }}
+{{- range $index := until (int (first .).Values.replicas) }}
+{{- $pod := printf "%s-%d" $name (add1 $index) }}
+{{- if not (include "raftlock.isReady" (lookup "v1" "Pod" $namespace $pod)) }}
+{{- $unready = $pod }}
+{{- else if $unready }}
+{{- fail (printf "Pod %s is not ready, and this upgrade would stop %s too. Repair it first. If only this upgrade can, update that pod by hand (docs/kubernetes.md#upgrade)." $unready $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if this pod exists, is ready and is not being deleted. */}}
+{{- define "raftlock.isReady" -}}
+{{- range dig "status" "conditions" list . }}
+{{- if and (eq .type "Ready") (eq .status "True") (not $.metadata.deletionTimestamp) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Not empty if this run installs a cluster where none has been. Where Helm cannot look at the volumes, as in Argo CD,
+every run claims to be an install. Takes the root context.
+*/}}
+{{- define "raftlock.isNew" -}}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" }}
+{{- $isNew := and .Release.IsInstall $claims (not .Values.restore.from) }}
+{{- range $claims.items }}
+{{- if include "raftlock.isOfNode" (list $ (dig "metadata" "labels" dict .)) }}{{ $isNew = false }}{{ end }}
+{{- end }}
+{{- if $isNew }}true{{ end }}
 {{- end }}
 
 {{/*

@@ -56,6 +56,13 @@ raftlock/shards: {{ include "raftlock.shards" (first .) | quote }}
 {{- end }}
 {{- end }}
 
+{{/* A shard's nodes as ID=ADDRESS, separated by commas. */}}
+{{- define "raftlock.peers" -}}
+{{- range $index, $address := include "raftlock.addresses" (append . 7411) | splitList "," }}
+{{- if $index }},{{ end }}{{ add1 $index }}={{ $address }}
+{{- end }}
+{{- end }}
+
 {{/* The node IDs with each preference, as YAML. In a set, every shard needs a preferred node. Takes the root context. */}}
 {{- define "raftlock.leaderPreference" -}}
 {{- $ids := deepCopy .Values.leaderPreference }}

@@ -29,6 +29,12 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "raftlock.nodeLabels" . | nindent 14 }}
+        {{- if include "raftlock.isNew" . }}
+        - podSelector:
+            matchLabels:
+              {{- include "raftlock.releaseLabels" . | nindent 14 }}
+              app.kubernetes.io/component: bootstrap
+        {{- end }}
         {{- if and .Values.restore.from (include "raftlock.isSharded" .) }}
         # `recover` refuses to run while an old node accepts connections. It has no certificate, so it can do nothing more.
         - podSelector:

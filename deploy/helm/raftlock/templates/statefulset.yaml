@@ -1,23 +1,11 @@
 {{- include "raftlock.check" . }}
 {{- $name := include "raftlock.name" . }}
-{{- $host := printf "$(POD_NAME).%s" (include "raftlock.nodeDomain" .) }}
-{{- $preferences := include "raftlock.leaderPreference" . | fromYaml }}
 {{- range $shard := until (include "raftlock.shards" . | int) }}
 {{- with $ }}
 {{- $here := list . $shard }}
 {{- $volume := include "raftlock.volumeName" $here }}
-{{- $servesEtcd := and .Values.etcd.enabled (eq $shard 0) }}
-{{- /* The configuration is part of the pod, so a wrong setting stops a rolling update at the first pod and reaches no other. */}}
-{{- $config := include "raftlock.config" $here }}
-{{- $annotations := dict "raftlock/config" $config }}
-{{- $annotationOfNode := dict }}
-{{- range $preference, $ids := $preferences }}
-{{- range $ids }}
-{{- $annotation := printf "raftlock/config-%s" $preference }}
-{{- $_ := set $annotations $annotation (printf "%sleader_preference = %q\n" $config $preference) }}
-{{- $_ := set $annotationOfNode (toString .) $annotation }}
-{{- end }}
-{{- end }}
+{{- $pod := include "raftlock.nodePod" $here }}
+{{- include "raftlock.checkRollout" (list . $shard (sha256sum $pod)) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -25,6 +13,7 @@ metadata:
   {{- include "raftlock.metadata" (list . (include "raftlock.shardSuffix" $shard)) | nindent 2 }}
   annotations:
     raftlock/node-domain: {{ include "raftlock.nodeDomain" . | quote }}
+    raftlock/pod-template: {{ sha256sum $pod | quote }}
 spec:
   replicas: {{ if include "raftlock.isRestoring" $here }}0{{ else }}{{ .Values.replicas }}{{ end }}
   ordinals: {start: 1}
@@ -36,140 +25,7 @@ spec:
     matchLabels:
       {{- include "raftlock.shardLabels" $here | nindent 6 }}
   template:
-    metadata:
-      {{- include "raftlock.podMetadata" (list . (include "raftlock.shardLabels" $here | fromYaml) $annotations) | nindent 6 }}
-    spec:
-      {{- include "raftlock.pod" . | nindent 6 }}
-      serviceAccountName: {{ quote $name }}
-      # After draining, a node transfers leadership, answers its open requests and closes its files.
-      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
-      {{- with include "raftlock.affinity" $here }}
-      affinity:
-        {{- nindent 8 . }}
-      {{- end }}
-      topologySpreadConstraints:
-        {{- range $key, $mode := dict "topology.kubernetes.io/zone" .Values.spread.zones "kubernetes.io/hostname" .Values.spread.hosts }}
-        {{- if ne $mode "none" }}
-        - topologyKey: {{ $key }}
-          maxSkew: 1
-          {{- if eq $mode "required" }}
-          whenUnsatisfiable: DoNotSchedule
-          # Without a minimum, all pods could share the only zone or host that exists at the moment. Seven is the most
-          # replicas, so each pod gets its own host; it does not require seven hosts.
-          minDomains: {{ if eq $key "kubernetes.io/hostname" }}7{{ else }}3{{ end }}
-          {{- else }}
-          whenUnsatisfiable: ScheduleAnyway
-          {{- end }}
-          labelSelector:
-            matchLabels:
-              {{- include "raftlock.shardLabels" $here | nindent 14 }}
-        {{- end }}
-        {{- end }}
-      containers:
-        - name: raftlock
-          {{- include "raftlock.container" . | nindent 10 }}
-          args: [server]
-          envFrom:
-            - configMapRef: {name: {{ include "raftlock.shardName" $here }}-members}
-            {{- if include "raftlock.isSharded" . }}
-            - configMapRef: {name: {{ $name }}-shards}
-            {{- end }}
-            {{- with .Values.audit.credentialsSecret }}
-            - secretRef: {name: {{ quote . }}}
-            {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: RAFTLOCK_NODE_ID
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - {name: RAFTLOCK_CONFIG, value: /etc/raftlock/config/{{ if $annotationOfNode }}node-$(RAFTLOCK_NODE_ID){{ else }}raftlock{{ end }}.toml}
-            # Not the volume's root, which belongs to root and may hold lost+found.
-            - {name: RAFTLOCK_DATA_DIR, value: /var/lib/raftlock/raftlock}
-            - {name: RAFTLOCK_CLIENT_ADDRESS, value: "{{ $host }}:7401"}
-            - {name: RAFTLOCK_PEER_ADDRESS, value: "{{ $host }}:7411"}
-            {{- if $servesEtcd }}
-            - {name: RAFTLOCK_ETCD_ADDRESS, value: "{{ $host }}:2379"}
-            {{- end }}
-            - {name: RAFTLOCK_LISTEN_HOST, value: {{ quote .Values.listenHost }}}
-            - {name: RAFTLOCK_HTTP_ADDRESS, value: "{{ if eq .Values.listenHost "::" }}[::]{{ else }}0.0.0.0{{ end }}:7421"}
-            # A variable, so that commands in `kubectl exec` use it too.
-            - {name: RAFTLOCK_TLS_CA, value: /etc/raftlock/tls/ca.crt}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-          ports:
-            - {name: client, containerPort: 7401}
-            - {name: peer, containerPort: 7411}
-            - {name: https, containerPort: 7421}
-            {{- if $servesEtcd }}
-            - {name: etcd, containerPort: 2379}
-            {{- end }}
-          # /healthz needs no quorum, because a restart would not restore one. Loading a large snapshot takes minutes.
-          startupProbe:
-            httpGet: {path: /healthz, port: https, scheme: HTTPS}
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 450
-          livenessProbe:
-            httpGet: {path: /healthz, port: https, scheme: HTTPS}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          # Three failures outlast an election, which must not empty the Service.
-          readinessProbe:
-            httpGet: {path: /readyz, port: https, scheme: HTTPS}
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 3
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          # No subPath: the kubelet would not update the files, and the node could not reload them.
-          volumeMounts:
-            - {name: {{ quote $volume }}, mountPath: /var/lib/raftlock}
-            - {name: config, mountPath: /etc/raftlock/config, readOnly: true}
-            - {name: tls, mountPath: /etc/raftlock/tls, readOnly: true}
-            - {name: access, mountPath: /etc/raftlock/access, readOnly: true}
-            {{- if include "raftlock.asksApiServer" . }}
-            - {name: api-server, mountPath: /etc/raftlock/api-server, readOnly: true}
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - name: config
-          downwardAPI:
-            items:
-              {{- if $annotationOfNode }}
-              {{- /* A file for every possible node, so that scaling does not change the pod template. */}}
-              {{- range $id := untilStep 1 8 1 }}
-              - path: node-{{ $id }}.toml
-                fieldRef: {fieldPath: "metadata.annotations['{{ get $annotationOfNode (toString $id) | default "raftlock/config" }}']"}
-              {{- end }}
-              {{- else }}
-              - path: raftlock.toml
-                fieldRef: {fieldPath: "metadata.annotations['raftlock/config']"}
-              {{- end }}
-        - name: tls
-          secret:
-            secretName: {{ include "raftlock.tlsSecret" . | quote }}
-            defaultMode: 0440
-            items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}, {key: ca.crt, path: ca.crt}]
-        - name: access
-          secret:
-            secretName: {{ .Values.access.existingSecret | default (printf "%s-access" $name) | quote }}
-            defaultMode: 0440
-            items: [{key: access.toml, path: access.toml}]
-        {{- if include "raftlock.asksApiServer" . }}
-        - name: api-server
-          projected:
-            defaultMode: 0440
-            sources:
-              - serviceAccountToken: {path: token}
-              - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+    {{- $pod | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
