@@ -84,6 +84,7 @@ class Queries(Routing):
             found |= {info[5:8]: info for info in page[8]}
         infos = [values.lock_info(info) for info in found.values()]
         holder_count, weight, limit, waiters = first[4:8]
+        shards = self._router.set
         return values.Description(
             resource=resource,
             holders=tuple(info for info in infos if info.state is not GrantState.WAITING),
@@ -93,6 +94,7 @@ class Queries(Routing):
             waiters=waiters,
             weight=weight,
             limit=limit or None,
+            etcd_keys=None if shards and shards.shard_of(resource) else sum(first[11:12]),
         )
 
     async def _describe_page(

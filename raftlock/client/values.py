@@ -89,6 +89,8 @@ class Description:
     """The total weight of the holders."""
     limit: int | None
     """The smallest limit that a holder has stated, or None."""
+    etcd_keys: int | None = 0
+    """The number of etcd keys at or below this name, which exclude no native lock. None outside shard 0."""
 
 
 def lock_details(description: Description) -> LockDetails | None:

@@ -6,6 +6,8 @@ A page takes a bounded time, so it may be short or empty. Its cursor says where 
 from collections.abc import Callable, Iterator
 from itertools import chain
 
+from msgspec.structs import asdict
+
 from raftlock.locks.model import Grant, Waiter, claim_on
 from raftlock.locks.state import State
 from raftlock.locks.store.claimed import PAGE_TOKENS
@@ -13,7 +15,7 @@ from raftlock.locks.store.holders import Holders
 from raftlock.locks.store.index import owner_prefix
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.token_index import TokenIndex
-from raftlock_wire.answers import ClaimInfo, Description, LockInfo
+from raftlock_wire.answers import ClaimInfo, Description, DescriptionWithKeys, LockInfo
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.requests import Describe
@@ -47,7 +49,7 @@ def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
     steps_max = min(PAGE_STEPS_MAX, STEPS_PER_ROW_MAX * request.limit)
     found, cursor = _cut(state, rows, request.limit, steps_max)
     load = state.grants.load(resource)
-    return Description(
+    description = Description(
         id=request.id,
         age_ms=age_ms,
         holders=state.grants.holder_count(resource),
@@ -58,6 +60,9 @@ def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
         cursor=cursor,
         forcings=state.forcings.latest(resource),
     )
+    if state.keys.size and (keys := state.keys.count_under(resource.encode())):
+        return DescriptionWithKeys(**asdict(description), etcd_keys=keys)
+    return description
 
 
 def list_page(

@@ -372,6 +372,13 @@ class Description(Answer, kw_only=True):
     """The latest first."""
 
 
+class DescriptionWithKeys(Description, kw_only=True):
+    """The same for a name that etcd's clients use."""
+
+    etcd_keys: int = 0
+    """How many keys are the name, or start with it and a slash."""
+
+
 class LockFound(Answer, kw_only=True):
     """The answer to a get."""
 

@@ -34,7 +34,7 @@ async def describe(
             *await get(connection, request.resource, stale=request.stale, until_s=until_s)
         )
     reply.expect(Status.OK)
-    return Description.from_wire(reply.read(answers.Description))
+    return Description.from_wire(reply.read(answers.DescriptionWithKeys))
 
 
 async def find_holders(

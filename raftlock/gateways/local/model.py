@@ -224,6 +224,7 @@ class Description(NamedTuple):
     """Empty on the last page."""
     age_ms: int
     """How stale the answer may be."""
+    etcd_keys: int = 0
 
     @classmethod
     def from_wire(cls, answer: Any) -> Self:
@@ -239,6 +240,7 @@ class Description(NamedTuple):
             forcings=[Forcing.from_wire(array) for array in answer.forcings],
             cursor=answer.cursor,
             age_ms=answer.age_ms,
+            etcd_keys=answer.etcd_keys,
         )
 
     @classmethod

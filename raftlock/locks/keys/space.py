@@ -52,6 +52,10 @@ class KeySpace:
         start: int = self.by_key.bisect_left(key)
         return max(0, end - start)
 
+    def count_under(self, name: bytes) -> int:
+        """Return how many keys a lock of this name may consist of: the name itself, or a queue below it."""
+        return self.count(name, b"") + self.count(name + b"/", name + b"0")
+
     def between(self, key: bytes, range_end: bytes, *, reverse: bool = False) -> Iterator[KeyValue]:
         """Iterate over a range, in the order of its keys."""
         if not range_end:

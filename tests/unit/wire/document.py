@@ -56,7 +56,8 @@ class Answer(NamedTuple):
         """Return the names for a message with so many elements. Some last ones are optional."""
         return (
             self.names[:-1]
-            if self.names[count:] in [("forcing",), ("activity",), ("rate_max",), ("shards",)]
+            if self.names[count:]
+            in [("forcing",), ("etcd_keys",), ("activity",), ("rate_max",), ("shards",)]
             else self.names
         )
 

@@ -79,6 +79,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.Deadlocked, Op.ACQUIRE_CLAIMS, "DEADLOCK"),
     (answers.MetadataSerial, Op.CHANGE_METADATA, "OK HELD"),
     (answers.Description, Op.DESCRIBE, "OK"),
+    (answers.DescriptionWithKeys, Op.DESCRIBE, "OK"),
 ]
 """Each type of answer, a request that it answers, and the statuses that it carries."""
 ITEMS: list[tuple[type[answers.LeaseAnswer], str]] = [

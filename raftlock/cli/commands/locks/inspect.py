@@ -1,5 +1,7 @@
 """The commands that read one lock: `check` and `get`."""
 
+import shlex
+
 import click
 
 from raftlock.cli.commands.locks.by_token import token_option
@@ -87,4 +89,12 @@ def get(name: str, stale: bool, as_json: bool, endpoints: str, timeout: float) -
         click.echo(text)
     if not found.holders:
         values = {"status": "NOT_HELD", "resource": name, "token": None, **details_json(found)}
-        fail(f"{name!r} is not held", EXIT_NOT_HELD, **values)
+        fail(_not_held(name, found.etcd_keys), EXIT_NOT_HELD, **values)
+
+
+def _not_held(name: str, etcd_keys: int | None) -> str:
+    if etcd_keys:
+        return f"{name!r} is in use as an etcd key, not as a native lock: see `etcdctl get --prefix {printable(shlex.quote(name))}`"
+    return f"{name!r} is not held" + (
+        " (etcd keys, which are in shard 0, were not checked)" if etcd_keys is None else ""
+    )

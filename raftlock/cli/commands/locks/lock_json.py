@@ -78,6 +78,7 @@ def details_json(found: Description) -> dict[str, Any]:
         "holders": [*map(to_json, found.holders)],
         "queue": [*map(to_json, found.queue)],
         "forcings": [*map(_forcing_json, found.forcings)],
+        **({"etcd_keys": found.etcd_keys} if found.etcd_keys else {}),
     }
 
 
