@@ -136,6 +136,14 @@ sharded("a call waits for the set to form", async ({ set, client, done }) => {
   assert.equal((await done(acquiring)).token, 50);
 });
 
+sharded("an unconfirmed shard's error names the command", async ({ one, client, done }) => {
+  one.script[Op.ACQUIRE] = () => [Status.OVERLOADED, false, 100, "unconfirmed"];
+
+  const error = await done(client.acquire(ONE));
+
+  assert.match(String(error), /^Unavailable: .*shard 1: .*`raftlock shards confirm`/);
+});
+
 sharded("a shard that has moved is found again, and its locks are kept", async (it) => {
   const { set, one, client, done } = it;
   const lock = await done(client.acquire(ONE));
