@@ -167,13 +167,16 @@ def test_after_a_power_loss_a_set_needs_all_its_shards_or_an_administrator(shard
     power_loss(first, second, third)
     shards.wait_until_joined()
 
-    power_loss(first, second)
-    wait_until(lambda: "raftlock shards confirm 0" in log_of(first))
     with (
-        Client(first.endpoint(1), request_timeout=5) as client,
-        pytest.raises(Unavailable, match="shards confirm"),
+        Client(first.endpoint(1), request_timeout=5, session_ttl=300) as old,
+        Client(first.endpoint(1), request_timeout=5) as new,
     ):
-        client.acquire(name)
+        old.acquire(name, wait=60).release()
+        power_loss(first, second)
+        wait_until(lambda: "raftlock shards confirm 0" in log_of(first))
+        for client in (old, new):
+            with pytest.raises(Unavailable, match="shards confirm"):
+                client.acquire(name)
     status, (ready, why) = raftlock("status", "--shard", "0"), first.get(1, "/readyz")[:2]
     assert (status.exit_code, ready) == (69, 503)
     assert "shards confirm" in status.stderr

@@ -112,7 +112,7 @@ class ClientSession:
 
     @property
     def why_no_session(self) -> str:
-        """Why the last attempt to open a session was refused, or an empty string."""
+        """Why the last attempt to open or attach a session was refused, or an empty string."""
         return self._sessions.open_error
 
     @property

@@ -103,10 +103,12 @@ class Sessions:
 
     @property
     def open_error(self) -> str:
-        """Why the last attempt to open a session was refused, or an empty string."""
+        """Why the last attempt to open or attach a session was refused, or an empty string."""
         session = self.current
-        opening = session.opening if session is not None and self.open is None else None
-        return opening.why if opening is not None else ""
+        if session is None:
+            return ""
+        call = session.opening if self.open is None else session.attaching
+        return call.why if call is not None else ""
 
     def connected(self, now_us: int) -> None:
         """Attach the open and the dying sessions to a new connection."""

@@ -136,12 +136,20 @@ sharded("a call waits for the set to form", async ({ set, client, done }) => {
   assert.equal((await done(acquiring)).token, 50);
 });
 
-sharded("an unconfirmed shard's error names the command", async ({ one, client, done }) => {
-  one.script[Op.ACQUIRE] = () => [Status.OVERLOADED, false, 100, "unconfirmed"];
+sharded("an unconfirmed shard's error names the command", async (it) => {
+  const { set, one, client, done } = it;
+  const refuse = () => [Status.OVERLOADED, false, 100, "unconfirmed"];
+  one.script[Op.ACQUIRE] = one.script[Op.ATTACH] = refuse;
 
-  const error = await done(client.acquire(ONE));
+  const ofNewSession = await done(client.acquire(ONE));
+  set.stop(1);
+  set.listening.set(set.routes[1][2][0], one);
+  const ofOldSession = await done(client.acquire(ONE));
 
-  assert.match(String(error), /^Unavailable: .*shard 1: .*`raftlock shards confirm`/);
+  assert.notDeepEqual(one.asked(Op.ATTACH), []);
+  for (const error of [ofNewSession, ofOldSession]) {
+    assert.match(String(error), /^Unavailable: .*shard 1: .*`raftlock shards confirm`/);
+  }
 });
 
 sharded("a shard that has moved is found again, and its locks are kept", async (it) => {

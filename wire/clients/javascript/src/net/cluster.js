@@ -229,6 +229,7 @@ export class Cluster {
       if (attached?.status === Status.SESSION_EXPIRED || attached?.status === Status.FORBIDDEN) {
         return { ...none, answer: { status: Status.SESSION_EXPIRED, final: true }, connection };
       }
+      if (attached?.status === Status.OVERLOADED) return { ...none, answer: attached };
       if (attached?.status !== Status.OK) return none;
       session.met?.(attached.count);
     }
