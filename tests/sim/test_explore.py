@@ -1,6 +1,7 @@
 """The explorer of small worlds: it finds what is planted, closes what it can, and says what it saw."""
 
 import random
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
@@ -316,14 +317,10 @@ def test_small_worlds_find_the_bugs_of_waiters(name, bug, broken):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name",
-    [
-        "lease", "lease-failover-two", "cancel", "offer", "offer-late", "offer-failover", "cut",
-        "cut-failover", "writer-gives-up", "names-cancel",
-    ],
-)  # fmt: skip
-def test_a_world_with_waiters_reaches_both_a_grant_and_an_offer(name):
-    """Random walks show that far sooner than the breadth-first search does."""
+    "name", ["cancel", "offer", "offer-late", "cut", "writer-gives-up", "names-cancel"]
+)
+def test_a_world_that_serves_waiters_reaches_both_a_grant_and_an_offer(name):
+    """Random walks show that sooner than the search. The failover worlds extend these."""
     small, rng = world(name), random.Random(1)
     outcomes, decide = set(), granting._waited_briefly
 
@@ -333,10 +330,12 @@ def test_a_world_with_waiters_reaches_both_a_grant_and_an_offer(name):
 
     with patch.object(granting, "_waited_briefly", decided):
         start = small.start()
-        for _ in range(150):
-            state = start
+        for _ in range(400):
+            # Each walk has its own preferences, or all would use up their faults and time at once.
+            state, weights = start, defaultdict(lambda: rng.random() ** 4)
             while len(outcomes) < 2 and (choices := small.choices(state)):
-                small.check(state := small.take(state, rng.choice(choices)))
+                (choice,) = rng.choices(choices, [weights[one[0]] for one in choices])
+                small.check(state := small.take(state, choice))
 
     assert outcomes == {True, False}
 

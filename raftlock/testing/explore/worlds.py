@@ -16,12 +16,9 @@ STEP_US = 40_000
 An unrenewed lease ends at its holder after two steps, and at the leader after three.
 """
 SESSION_STEP_US = 400_000
-"""The corresponding time step for 1 s sessions."""
-ENTRY_WALL_US = 1_000_000
-"""With this, a wait of more than two entries ends in an offer.
-
-In the other worlds, a wait ends in an offer if it spans a step of time, and otherwise in a grant.
-"""
+"""The corresponding time step for sessions of about a second."""
+ENTRY_WALL_US = 1_500_000
+"""For worlds that serve waiters without a step of time: only a wait of one entry is short."""
 
 _OWN = Act("acquire", "r", 100)
 _WAIT = Act("acquire", "r", 100, 60_000)
@@ -103,7 +100,9 @@ WORLDS: dict[str, Callable[[str], World]] = {
         name, [[_OWN], [_WAIT]], LeaseBounds(step_us=STEP_US, steps=4, elections=1, moves=2)
     ),
     "cancel": lambda name: _leases(
-        name, [[_OWN, _GIVE_UP], [_WAIT]], LeaseBounds(step_us=STEP_US, steps=2, moves=1)
+        name,
+        [[_OWN, _GIVE_UP], [_WAIT]],
+        LeaseBounds(step_us=STEP_US, steps=2, moves=1, entry_wall_us=STEP_US // 2),
     ),
     "cancel-failover": lambda name: _leases(
         name, [[_OWN, _GIVE_UP]], LeaseBounds(step_us=STEP_US, steps=2, elections=1, moves=1)
@@ -122,12 +121,12 @@ WORLDS: dict[str, Callable[[str], World]] = {
     "cut": lambda name: _leases(
         name,
         [[_IN_SESSION], [_END_SOFTLY, _WAIT_IN_SESSION]],
-        LeaseBounds(step_us=SESSION_STEP_US, steps=3, session_ttl_ms=1_000),
+        LeaseBounds(step_us=SESSION_STEP_US, steps=3, session_ttl_ms=1_200),
     ),
     "cut-failover": lambda name: _leases(
         name,
         [[_IN_SESSION], [_END_SOFTLY, _WAIT_IN_SESSION]],
-        LeaseBounds(step_us=SESSION_STEP_US, steps=3, elections=1, moves=1, session_ttl_ms=1_000),
+        LeaseBounds(step_us=SESSION_STEP_US, steps=3, elections=1, moves=1, session_ttl_ms=1_200),
     ),
     "writer-gives-up": lambda name: _leases(
         name,
