@@ -50,11 +50,6 @@ class Force:
     reason: str
     when: str
 
-    @property
-    def effect(self) -> str:
-        """Return what it did, in words."""
-        return "force-released" if self.when == "now" else "renewals blocked"
-
 
 @dataclass(slots=True, kw_only=True)
 class Change:

@@ -219,7 +219,7 @@ def _holding(holding: Holding) -> str:
         parts.append("it may have been in use")
     for force in holding.forcings:
         if force is not holding.forced or holding.end != FORCED:
-            parts.append(f"{force.effect} {_by(force)}")
+            parts.append(f"renewals blocked {_by(force)}")
     parts += _claimed(holding)
     for change in holding.changes:
         if change.metadata is None:

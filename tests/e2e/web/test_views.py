@@ -160,6 +160,18 @@ def test_the_history_reaches_back_past_other_traffic(site):
     assert "Nobody holds this lock" in text
 
 
+def test_a_second_force_release_does_not_hide_the_first(site):
+    with site.client() as client:
+        lock = client.acquire("twice", ttl=60, renew=False)
+        client.force_release("twice", lock.token, reason="stuck since Monday")
+        client.force_release("twice", lock.token, reason="cannot wait", now=True)
+
+    present, _, history = shown(site, "Force-released", lock="twice").partition("History")
+
+    assert re.search("Last force-release.*cannot wait.*blocked.*stuck since Monday", present)
+    assert re.search("renewals blocked.*stuck since Monday.*cannot wait", history)
+
+
 @pytest.mark.parametrize(
     ("query", "said"),
     [
