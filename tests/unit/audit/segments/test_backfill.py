@@ -1,5 +1,6 @@
 """A gap is filled with the very segments that other nodes have, and with nothing that the chain does not vouch for."""
 
+from contextlib import suppress
 from functools import cache
 
 import pytest
@@ -16,7 +17,7 @@ from raftlock.audit.segments.backfill import (
     gaps_to_fill,
     read_part,
 )
-from raftlock.audit.segments.format import HEADER_SIZE, decode_header, encode_block
+from raftlock.audit.segments.format import HEADER_SIZE, decode_header, encode_block, open_name
 from raftlock.audit.segments.retention import FETCHED
 from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.properties import examples
@@ -117,6 +118,38 @@ def test_a_crash_while_a_gap_is_filled_loses_nothing(calls: int, seed: int) -> N
         log.fill(again.gap.first)
 
     assert finished_files(disk) == twin_files()
+
+
+@pytest.mark.parametrize("calls", range(6))
+@pytest.mark.parametrize("seed", range(3))
+def test_a_crash_while_the_open_segment_is_filled_loses_nothing(calls: int, seed: int) -> None:
+    """Afterwards the node has the segment, or knows that it lacks it."""
+    source, disk = sim_disk(), sim_disk(seed)
+    other, log = audit_on(source), audit_on(disk)
+    other.append(records()[:36])
+    state = other.checkpoint()
+    log.install(snapshot_index=36, state=state)
+    lacked = log.lacking
+    assert lacked is not None
+    name = open_name(lacked.first)
+    disk.create(FETCHED)
+    disk.pwrite(FETCHED, 0, source.pread(name, 0, source.size(name)))
+    disk.fdatasync(FETCHED)
+    disk.crash_after(calls)
+
+    is_filled = False
+    with suppress(CrashPoint):
+        is_filled = log.fill_open(lacked) is not None
+    disk.crash()
+    disk.crash_after(None)
+    log = audit_on(disk, snapshot_index=36, state=state)
+    assert not (is_filled and log.lacking)
+    log.append(records()[36:])
+    while wanted := next(gaps_to_fill(disk), None):
+        fetch(disk, wanted.gap.last)
+        log.fill(wanted.gap.first)
+
+    assert (problems(report_of(disk)), finished_files(disk)) == ([], twin_files())
 
 
 def test_a_segment_that_has_no_place_any_more_is_thrown_away() -> None:
