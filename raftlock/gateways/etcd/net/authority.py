@@ -26,19 +26,19 @@ class AuthorityFilter:
     def __init__(self, accepts: Callable[[bytes], bool]) -> None:
         """`accepts` tells whether the library takes the one request in a connection's input."""
         self._accepts = accepts
-        self._is_odd: bool | None = None
-        """None before the first request."""
+        self._is_odd = self._is_sound = False
+        """Neither is set before the first request."""
         self._held = bytearray()
         self._passing_size = len(PREFACE)
         """The bytes before the next frame."""
 
     def filtered(self, data: bytes) -> bytes:
         """Return the input that can be parsed now. An incomplete HEADERS frame is held back."""
-        if self._is_odd is False:
+        if self._is_sound:
             return data
         held, at = self._held, self._passing_size
         held += data
-        while self._is_odd is not False and at + _FRAME_HEADER_SIZE <= len(held):
+        while not self._is_sound and at + _FRAME_HEADER_SIZE <= len(held):
             size, kind, flags = int.from_bytes(held[at : at + 3]), held[at + 3], held[at + 4]
             start = at + _FRAME_HEADER_SIZE
             if kind == _HEADERS and size <= _FRAME_SIZE_MAX:
@@ -46,7 +46,7 @@ class AuthorityFilter:
                     break
                 held[start : start + size] = self._mended(held[start : start + size], flags)
             at = start + size
-        ready_size = len(held) if self._is_odd is False else min(at, len(held))
+        ready_size = len(held) if self._is_sound else min(at, len(held))
         self._passing_size = at - ready_size
         ready = bytes(held[:ready_size])
         del held[:ready_size]
@@ -55,8 +55,9 @@ class AuthorityFilter:
     def _mended(self, payload: bytearray, flags: int) -> bytearray:
         first = bool(flags & _PADDED) + _PRIORITY_SIZE * bool(flags & _PRIORITY)
         value = _authority_in(payload, first)
-        if self._is_odd is None:
-            self._is_odd = value is not None and not self._accepts(_request_to(payload[value]))
+        if not self._is_odd:
+            self._is_sound = value is None or self._accepts(_request_to(payload[value]))
+            self._is_odd = not self._is_sound
         if self._is_odd and value is not None:
             # Encoders use Huffman's code only where it is shorter. So this entry of the header table is no
             # larger than the client's, and is not evicted before it.
