@@ -246,7 +246,7 @@ def test_an_election(client, steady):
         term.proclaim("too late")
 
 
-async def test_a_candidate_that_died_in_the_queue_is_never_the_leader(steady):
+async def test_a_candidate_that_died_during_a_long_wait_is_never_the_leader(steady):
     async with AsyncClient(steady.endpoints, owner="me") as client, asyncio.timeout(60):
         election = client.election("throne")
         async with election.campaign("first") as term:

@@ -213,12 +213,12 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_GRANTING}:hand_over",
-                "_offer(state, session, waiter, applied)",
-                "_offer(state, session, waiter, applied)\n"
+                "_serve(state, session, waiter, applied)",
+                "_serve(state, session, waiter, applied)\n"
                 "                if steps % 2 == 0 and (other := next(state.waiters(resource), None)):\n"
                 "                    session = state.sessions.to_change(other.session)\n"
                 "                    _dequeue(state, session, other, applied)\n"
-                "                    _offer(state, session, other, applied)",
+                "                    _serve(state, session, other, applied)",
             ),
         ),
     ),

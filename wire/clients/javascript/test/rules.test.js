@@ -412,7 +412,7 @@ ruled("an offer whose RENEW is answered after its lease is no lock yet", async (
 /** Queue an acquire, push `events` after `ms`, and return its lock. */
 async function served({ node, clock, client }, options, ms, ...events) {
   node.script[Op.ACQUIRE] = () => [QUEUED, false, 0, 1];
-  node.script[Op.RENEW] = () => item(OK, 2, 6, options.ttl ?? 0, TTL);
+  node.script[Op.RENEW] = () => item(OK, 2, 6, options.ttl, TTL);
   const acquiring = client.withLock("x", { ...options, wait: 60_000 }, (lock) => ({
     deadline: lock.lease.deadline,
     renewals: node.asked(Op.RENEW).length,
@@ -445,7 +445,7 @@ for (const [what, ms, event] of [
 
 for (const later of [[], [[Event.LOST, 7, 2, "y", 49]]]) {
   ruled(`a session-bound grant is renewed first if ${later.length} events overtook it`, async (it) => {
-    assert.equal((await served(it, {}, 0, ...later, turn(true))).renewals, later.length);
+    assert.equal((await served(it, { ttl: 0 }, 0, ...later, turn(true))).renewals, later.length);
   });
 }
 
