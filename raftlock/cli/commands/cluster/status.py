@@ -193,7 +193,7 @@ def _health(row: dict[str, Any], advice: str) -> str:
     if row["healthy"] and row["full"]:
         refuses = ", refusing new locks" if row["role"] == "leader" else ""
         return click.style(f"out of space ({row['full']}){refuses}", fg="yellow")
-    if row["healthy"] and row["unconfirmed"]:
+    if row["healthy"] and row.get("unconfirmed"):
         return click.style("unconfirmed", fg="yellow")
     if row["healthy"] and row["refuses_ms"]:
         left_s = row["refuses_ms"] / 1_000
