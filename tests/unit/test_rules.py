@@ -12,7 +12,7 @@ RULES = (
     *(f"R{i}" for i in range(1, 10)),
     *("T1", "T2"),
     *(f"P{i}" for i in range(1, 8)),
-    *("S1", "S2", "S3"),
+    *("S1", "S2", "S3", "S4"),
     *map(str, (*range(6, 15), 16, 17, 18)),
 )
 """The rules of the contract, and the decisions that live in raft, locks, storage or server's pure modules."""
