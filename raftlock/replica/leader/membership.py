@@ -264,8 +264,8 @@ class Members:
         grows = isinstance(new, Membership) and len(new.members) > len(raft.membership.members)
         if grows and self._is_only_peer:
             why = (
-                f"`peers` on node {self._node_id} lists only itself, so it would form a second cluster if it lost "
-                "its disk: add the new nodes to that setting and restart it first"
+                f"`peers` on node {self._node_id} lists only itself, so a replacement for it could form a second "
+                "cluster: add the new nodes to that setting and restart it first"
             )
             new = Refusal("peers", why)
         removes = isinstance(new, Membership) and isinstance(request, RemoveMember)
