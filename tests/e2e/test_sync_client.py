@@ -26,7 +26,7 @@ RENEWED_S = 8.0
 
 def test_both_clients_offer_the_same() -> None:
     """What AsyncClient and its lock offer, Client and its lock offer under the same names."""
-    of_asyncio_only = {"abandon", "deadline_us", "release_later", "take"}
+    of_asyncio_only = {"abandon", "deadline_us", "release_later", "release_unused", "take"}
     public = [
         {name for name in dir(kind) if not name.startswith("_")} - of_asyncio_only
         for kind in (AsyncClient, Client)

@@ -16,6 +16,7 @@ from raftlock.client.core.session import Sessions, SessionView
 from raftlock.client.errors import RaftlockError, TooManyRequests
 from raftlock_wire.limits import PROTOCOL_VERSION, SLOTS_MAX
 from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 
 
 class ClientSession:
@@ -109,6 +110,16 @@ class ClientSession:
                 self.asking.answer(message, now_us)
             else:
                 self._sessions.event(message, now_us)
+
+    def received_late(self, calls: dict[int, Call], messages: list[Answer], now_us: int) -> None:
+        """Handle a frame of an earlier connection, whose `asking.unrepeated` were `calls`.
+
+        A renewal counts from when it was sent, so its answer is as good there as anywhere.
+        """
+        self.tick(now_us)
+        for message in messages:
+            if (ask := calls.pop(message[0], None)) is not None and message[1] == Status.OK:
+                ask.on_answer(ask, message, ask.sent_us)
 
     @property
     def why_no_session(self) -> str:

@@ -266,6 +266,11 @@ class Calls:
         return len(self._attempts) > 0
 
     @property
+    def unrepeated(self) -> dict[int, Call]:
+        """The calls in flight that allow only one attempt, such as renewals, by request ID."""
+        return {request_id: ask for request_id, ask in self._attempts.items() if ask.once}
+
+    @property
     def is_awaited(self) -> bool:
         """Whether any call has a caller, or a timeout. The others can linger for ever."""
         return any(ask.until_us is not None or ask.on_rejected for ask in self._asks)

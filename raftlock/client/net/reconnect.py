@@ -60,6 +60,7 @@ FAR_US = 30_000
 """If no response is faster than this, a busy client pauses to move to the leader. It would otherwise
 never be idle, and pay for the detour through another region with every request."""
 
+_ARRAY_COUNT_MAX = 1 << 20
 _NO_KEY = "access_key"
 """The entry of `failures` that is about no endpoint."""
 NO_LEADER = "the node has no leader"
@@ -185,7 +186,7 @@ class Link:
                     await asyncio.sleep(RECONNECT_MIN_S * (0.5 + self._rng.random()))
                 node = await self._connect(wanted, endpoint)
         finally:
-            self._suspect.drop()
+            self._suspect.close()
             self._hang_up()
 
     def _hang_up(self) -> None:
@@ -196,11 +197,18 @@ class Link:
             self._core.disconnected(client_now_us())
 
     async def _replace(self, node: _Node) -> _Node:
-        """Connect to whichever node answers first. If that is the silent one, nothing in flight is lost."""
+        """Connect to whichever node answers first. The renewals in flight count in either case."""
+
+        def received_late(payload: bytes) -> None:
+            _, *messages = unpack(payload, array_count_max=_ARRAY_COUNT_MAX)
+            self._core.received_late(in_flight, messages, client_now_us())
+            self.flush()
+
         asking = self._core.asking
         wire, self.wire = self.wire, None
         assert wire is not None
         asking.hold_back(holds=True)
+        in_flight = asking.unrepeated
         async with self._suspect.while_silent(wire, asking.silence_us(client_now_us()) / 1e6):
             node = await self._connect(None, node.endpoint)
         if self.wire is None:
@@ -208,7 +216,7 @@ class Link:
             self.failures.pop(node.endpoint, None)
             asking.arriving(client_now_us())
         else:
-            self._suspect.replaced()
+            self._suspect.replaced(received_late)
         asking.hold_back(holds=False)
         self.flush()
         return node
@@ -248,6 +256,9 @@ class Link:
                     answer = await wire.hello
                     hello_s = loop.time() - asked
                 check_hello(answer)
+                if self._suspect.wire is not None:
+                    # If it has answered at the same moment, the silent node is preferred.
+                    await asyncio.sleep(0)
                 self._failed_count, self._rejection = 0, ()
                 self.failures.pop(endpoint, None)
                 self._guide.greeted(self, endpoint, answer)
@@ -458,7 +469,7 @@ class Link:
 
     def _received(self, payload: bytes) -> None:
         """Pass a frame to the core."""
-        leader_id, *messages = unpack(payload, array_count_max=1 << 20)
+        leader_id, *messages = unpack(payload, array_count_max=_ARRAY_COUNT_MAX)
         self._core.received(leader_id, messages, client_now_us())
         self.flush()
 

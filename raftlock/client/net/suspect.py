@@ -2,12 +2,13 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 
 from raftlock.client.net.connection import Connection
 
 LINGER_S = 2.0
-"""How long a replaced connection stays open, to show whether its node was only slow."""
+"""How long a replaced connection stays open, in case its node was only slow."""
 PATIENCE_MAX_S = 1.5
 """Less than an attempt's timeout, which would end the connection without a replacement."""
 SLOW_SPELL_S = 10.0
@@ -15,12 +16,13 @@ SLOW_SPELL_S = 10.0
 
 
 class Suspect:
-    """The connection to a link's latest silent node, and what its late answers have shown."""
+    """A link's connections to silent nodes, and what their late answers have shown."""
 
     def __init__(self) -> None:
         self.wire: Connection | None = None
+        """The connection for which a replacement is being sought."""
         self._patience_s = self._slow_until = self._silent_since = 0.0
-        self._lingering: asyncio.TimerHandle | None = None
+        self._lingering: dict[Connection, asyncio.TimerHandle] = {}
 
     @property
     def patience_s(self) -> float:
@@ -32,10 +34,9 @@ class Suspect:
         """Run a search for another node. Cancel it if this connection receives data or is lost."""
 
         def stirred() -> None:
-            self._note_delay()
+            self._note_delay(wire, self._silent_since)
             search.reschedule(0)
 
-        self.drop()
         self.wire, self._silent_since = wire, asyncio.get_running_loop().time() - silent_s
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None) as search:
@@ -45,27 +46,31 @@ class Suspect:
                 finally:
                     wire.on_stir = None
 
-    def acquit(self) -> Connection | None:
+    def acquit(self) -> Connection:
         """Return the connection for further use."""
         wire, self.wire = self.wire, None
+        assert wire is not None
         return wire
 
-    def replaced(self) -> None:
-        """Ignore the connection's frames from now on, and close it soon."""
-        assert self.wire is not None
-        self.wire.received, self.wire.on_stir = lambda _: None, self._note_delay
-        self._lingering = asyncio.get_running_loop().call_later(LINGER_S, self.drop)
+    def replaced(self, received: Callable[[bytes], None]) -> None:
+        """Pass the connection's frames to `received` from now on, and close it soon."""
+        wire = self.acquit()
+        wire.received, wire.on_stir = received, partial(self._note_delay, wire, self._silent_since)
+        self._lingering[wire] = asyncio.get_running_loop().call_later(LINGER_S, self._drop, wire)
 
-    def drop(self) -> None:
-        """Close the connection, if there is one."""
-        if self._lingering is not None:
-            self._lingering.cancel()
-        if (wire := self.acquit()) is not None:
-            wire.on_stir = None
-            wire.abort()
+    def close(self) -> None:
+        """Close every connection."""
+        for wire in list(self._lingering):
+            self._drop(wire)
+        if self.wire is not None:
+            self.acquit().abort()
 
-    def _note_delay(self) -> None:
-        if self.wire is not None and not self.wire.lost.done():
+    def _drop(self, wire: Connection) -> None:
+        self._lingering.pop(wire).cancel()
+        wire.abort()
+
+    def _note_delay(self, wire: Connection, silent_since: float) -> None:
+        if not wire.lost.done():
             now = asyncio.get_running_loop().time()
-            self._patience_s = min(2 * (now - self._silent_since), PATIENCE_MAX_S)
+            self._patience_s = min(2 * (now - silent_since), PATIENCE_MAX_S)
             self._slow_until = now + SLOW_SPELL_S

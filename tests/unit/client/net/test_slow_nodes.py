@@ -6,6 +6,7 @@ import math
 import pytest
 
 from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FarNode, client_of
 from tests.unit.replica.simulated import run
 
@@ -61,6 +62,22 @@ def test_a_request_in_flight_is_not_repeated_if_its_node_answers_first():
 
     assert run(main) == [1, 0]
     assert [node.asked.count(Op.CHECK) for node in nodes] == [2, 0]
+
+
+@pytest.mark.parametrize(("delay_s", "held"), [(0.6, True), (1.1, False)])
+def test_a_renewal_counts_when_the_node_that_was_left_answers_it_in_time(delay_s, held):
+    """The next node is quick, but cannot renew. The lease has 0.98 s left when it is renewed."""
+    slow, quick = FarNode(0.001, "slow:7401"), FarNode(0.001, "quick:7401")
+    quick.renewals = Status.UNKNOWN
+
+    async def main():
+        async with client_of(slow, quick) as client:
+            lock = await client.acquire("r", ttl=1.5)
+            slow.round_trip_s = delay_s
+            await asyncio.sleep(1.9)
+            return lock.held, len(quick.called_at)
+
+    assert run(main) == (held, 1)
 
 
 def test_each_of_several_dead_nodes_is_left_after_350_ms():
