@@ -1,7 +1,7 @@
 """Sweeps: logged commands that continue, in bounded steps, what one command could not finish."""
 
-from collections.abc import Collection
-from itertools import chain, filterfalse, islice
+from collections.abc import Collection, Iterable
+from itertools import chain, islice
 
 from raftlock.locks import granting
 from raftlock.locks.context import Context
@@ -54,10 +54,8 @@ def open_sweeps(state: State, begun: Collection[Swept] = ()) -> list[Sweep]:
     """
     found: list[Sweep] = []
     steps = 0
-    new = filterfalse(
-        begun.__contains__, chain(state.sessions.ending, state.queues.pending_handoff)
-    )
-    for swept in chain(new, begun):
+    every: Iterable[Swept] = chain(state.sessions.ending, state.queues.pending_handoff)
+    for swept in chain((one for one in every if one not in begun), begun):
         if steps >= SWEEP_STEPS_AT_ONCE:
             break
         steps += sweep_steps(state, swept)
