@@ -32,6 +32,7 @@ type Result = Callable[[Any], None]
 BACKOFF_MIN_US = 10_000
 BACKOFF_MAX_US = 500_000
 ATTEMPT_TIMEOUT_US = 2_000_000
+ATTEMPT_TIMEOUT_MAX_US = 16_000_000
 REQUESTS_MAX = 16_384
 NOT_ALLOWED = frozenset({Status.FORBIDDEN, Status.UNAUTHENTICATED})
 """Statuses that a retry would only get again, even when they are not marked final."""
@@ -125,6 +126,8 @@ class Calls:
         """
         self.round_trip_us = ATTEMPT_TIMEOUT_US
         """The fastest response on this connection: an upper bound on its round-trip time."""
+        self.attempt_timeout_us = ATTEMPT_TIMEOUT_US
+        """It grows while responses are slow. Otherwise a client would abandon every renewal."""
         self._attached: set[int] = set()
         self.outbox: list[Request] = []
         self.now_us = 0
@@ -215,7 +218,7 @@ class Calls:
         if self._holds_back:
             return end_us
         if ask.request_id:
-            next_us = max(ask.sent_us, self._arriving_us) + ATTEMPT_TIMEOUT_US
+            next_us = max(ask.sent_us, self._arriving_us) + self.attempt_timeout_us
         elif self._can_send(ask):
             next_us = ask.due_us
         else:
@@ -233,10 +236,17 @@ class Calls:
             return
         ask.request_id, ask.over_rate = 0, None
         self.round_trip_us = min(self.round_trip_us, now_us - ask.sent_us)
+        if self.attempt_timeout_us > ATTEMPT_TIMEOUT_US:
+            self._expect_delay(now_us - ask.sent_us)
         if ask.on_answer(ask, message, ask.sent_us):
             self.finish(ask)
         elif not ask.parked and not ask.request_id:
             self._back_off(ask, message, now_us)
+            self._reschedule(ask)
+
+    def _expect_delay(self, delay_us: int) -> None:
+        self.attempt_timeout_us = min(max(2 * delay_us, ATTEMPT_TIMEOUT_US), ATTEMPT_TIMEOUT_MAX_US)
+        for ask in self._attempts.values():
             self._reschedule(ask)
 
     def _back_off(self, ask: Call, message: Answer, now_us: int) -> None:
@@ -355,11 +365,13 @@ class Calls:
 
     def tick(self, now_us: int) -> None:
         """Time out attempts and calls, and send the attempts that are due."""
+        timeout_us = self.attempt_timeout_us
         for ask in self._due.take_due(now_us):
             if ask.over:
                 continue
             waited_us = now_us - max(ask.sent_us, self._arriving_us)
-            if ask.request_id and waited_us >= ATTEMPT_TIMEOUT_US:
+            if ask.request_id and waited_us >= timeout_us:
+                self._expect_delay(timeout_us)
                 self.silent = self.silent or self._heard_us <= ask.sent_us
                 self._attempts.pop(ask.request_id, None)
                 self._unanswered(ask, now_us)

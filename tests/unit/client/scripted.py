@@ -6,7 +6,6 @@ from typing import Any
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle
-from raftlock.client.core.retry import ATTEMPT_TIMEOUT_US
 from raftlock.client.errors import RaftlockError
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
@@ -71,7 +70,7 @@ def next_us_of_all(core: ClientSession) -> int | None:
         if ask.until_us is not None:
             times.append(ask.until_us)
         if ask.request_id:
-            times.append(ask.sent_us + ATTEMPT_TIMEOUT_US)
+            times.append(ask.sent_us + core.asking.attempt_timeout_us)
         elif carried and not ask.parked:
             times.append(ask.due_us)
     return min(times, default=None)

@@ -97,3 +97,27 @@ def test_each_of_several_dead_nodes_is_left_after_350_ms():
         return took_s
 
     assert run(main) == pytest.approx([0.35] * 3, abs=0.01)
+
+
+class BusyNode(FarNode):
+    """It answers a hello or a probe at once, and everything else after `delay_s`."""
+
+    delay_s = 0.001
+
+    def answer(self, request):
+        self.round_trip_s = 0.001 if request[0] in (Op.HELLO, Op.NODE_STATUS) else self.delay_s
+        return super().answer(request)
+
+
+@pytest.mark.parametrize(("delay_s", "ttl"), [(2.5, 10), (2.5, None), (5, 30)])
+def test_a_lock_is_kept_while_every_answer_takes_seconds(delay_s, ttl):
+    node = BusyNode(0.001)
+
+    async def main():
+        async with client_of(node) as client:
+            lock = await client.acquire("r", ttl=ttl)
+            node.delay_s = delay_s
+            await asyncio.sleep(100)
+            return lock.held
+
+    assert run(main)

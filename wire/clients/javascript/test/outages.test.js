@@ -33,6 +33,25 @@ for (const ttl of [10_000, 0]) {
   });
 }
 
+for (const [delay, ttl] of [
+  [2_500, 10_000],
+  [2_500, 0],
+  [5_000, 30_000],
+]) {
+  ruled(`a lock with a ttl of ${ttl} is kept while answers take ${delay} ms`, async (it) => {
+    const { node, clock, client } = it;
+    grantAll(node);
+    const lock = await settled(clock, client.acquire("a", { ttl }));
+    for (const op of [Op.RENEW, Op.KEEP_ALIVE]) {
+      const answer = node.script[op];
+      node.script[op] = (...fields) => clock.sleep(delay).then(() => answer(...fields));
+    }
+    await clock.advance(100_000);
+
+    assert.equal(lock.held, true);
+  });
+}
+
 for (const [what, before, after, held] of [
   ["its cluster is replaced", helloOf("old"), [helloOf("new")], false],
   ["its set is replaced", helloOf("old", "old"), [helloOf("new", "new")], false],

@@ -12,6 +12,7 @@ import { BadRequest, RaftlockError, Unauthenticated } from "../errors.js";
 import { Op, Status } from "../wire/protocol.js";
 
 const ANSWER_MS = 2_000;
+const ANSWER_MS_MAX = 16_000;
 const MOVE_MS_MIN = 1_000;
 const MOVE_MS_MAX = 30_000;
 /** After this many connections that led to no final answer, a shard may have moved or been replaced. */
@@ -236,8 +237,8 @@ export class Cluster {
     if (connection.closed || signals.some((signal) => signal.aborted)) return none;
     const sent = this.clock.now();
     const request = this.#request(connection, op, fields, until);
-    // After ANSWER_MS a request watches `until` by itself. It also ends when the client closes.
-    const left = until - sent > ANSWER_MS ? Number.POSITIVE_INFINITY : until - sent;
+    // Once overdue, a request watches `until` by itself. It also ends when the client closes.
+    const left = until - sent > this.#answerMs ? Number.POSITIVE_INFINITY : until - sent;
     const answer = await this.clock.within(request, left, ...signals);
     if (session && isUnattached(answer)) connection.attached.delete(session.id);
     if (answer && op === Op.OPEN_SESSION && answer.status === Status.OK) {
@@ -255,15 +256,26 @@ export class Cluster {
    */
   async #request(connection, op, fields, until) {
     let isLate = false;
-    const answer = await connection.request(op, fields, ANSWER_MS, () => {
+    const [sent, ms] = [this.clock.now(), this.#answerMs];
+    const answer = await connection.request(op, fields, ms, () => {
       isLate = true;
+      if (op === Op.RENEW || op === Op.KEEP_ALIVE) this.#expectDelay(ms);
       this.abandon(connection, "no response");
       return this.clock.within(this.connected(), until - this.clock.now(), this.closing.signal);
     });
+    if (answer && op !== Op.ATTACH) this.#expectDelay(this.clock.now() - sent);
     if (answer?.final) this.dials = 0;
     if (answer?.status === Status.NO_QUORUM) this.abandon(connection, answer.why ?? "no response");
     else if (answer && isLate && !this.current && !connection.closed) this.#use(connection);
     return answer;
+  }
+
+  /** It grows while answers are slow. Otherwise the client would abandon every renewal. */
+  #answerMs = ANSWER_MS;
+
+  /** @param {number} ms */
+  #expectDelay(ms) {
+    this.#answerMs = Math.min(Math.max(2 * ms, ANSWER_MS), ANSWER_MS_MAX);
   }
 
   /** Go on to another node, unless that has happened. @param {Connection} connection @param {string} why */
