@@ -3,8 +3,7 @@
 It is derived from the grants and the sessions, and is not part of the replicated state.
 """
 
-from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from sortedcontainers import SortedList
@@ -16,13 +15,14 @@ from raftlock.locks.store.sessions import Sessions
 class Crowd:
     """The holders' tokens in order, and the sessions that some of them live with."""
 
-    __slots__ = ("_bound", "_end_count", "_ended", "orphans_until", "tokens")
+    __slots__ = ("_bound", "_end_count", "_ended", "_tokens", "orphans_until")
 
     def __init__(self, grants: Iterable[Grant]) -> None:
-        self.tokens = SortedList()
+        self._tokens: SortedList | None = None
+        """Made by the first seek, since keeping it costs each grant a tenth more."""
         self.orphans_until = 0
         """Every holder up to this token is known to be an orphan, which it then stays."""
-        self._bound: Counter[int] = Counter()
+        self._bound: dict[int, int] = {}
         """By session: how many of the holders live with it."""
         self._ended: set[int] = set()
         """Those of these sessions that had ended when `Sessions.end_count` was `_end_count`."""
@@ -32,18 +32,27 @@ class Crowd:
 
     def add(self, grant: Grant) -> None:
         """Add a holder."""
-        self.tokens.add(grant.token)
+        if self._tokens is not None:
+            self._tokens.add(grant.token)
         if not grant.ttl_ms:
-            self._bound[grant.session] += 1
+            self._bound[grant.session] = self._bound.get(grant.session, 0) + 1
 
     def remove(self, grant: Grant) -> None:
         """Remove a holder."""
-        self.tokens.remove(grant.token)
+        if self._tokens is not None:
+            self._tokens.remove(grant.token)
         if not grant.ttl_ms:
             self._bound[grant.session] -= 1
             if not self._bound[grant.session]:
-                self._bound.pop(grant.session)
+                del self._bound[grant.session]
                 self._ended.discard(grant.session)
+
+    def after(self, token: int, tokens: Iterable[int]) -> Iterator[int]:
+        """Iterate over the tokens above one. `tokens` are all of them."""
+        if self._tokens is None:
+            self._tokens = SortedList(tokens)
+        later: Iterator[int] = self._tokens.irange(token + 1)
+        return later
 
     def has_orphans(self, sessions: Sessions) -> bool:
         """Return whether a holder has ended with its session. Each end is looked at only once."""

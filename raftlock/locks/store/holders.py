@@ -87,5 +87,6 @@ class Holders(Load):
         """Iterate over the holders with a larger token."""
         if not token:
             return iter(self.grants.values())
-        tokens = self.crowd.tokens.irange(token + 1) if self.crowd else self.grants
+        # The dict beneath has the same keys, and is listed ten times as fast.
+        tokens = self.crowd.after(token, dict.keys(self.grants)) if self.crowd else self.grants
         return map(self.grants.__getitem__, filter(token.__lt__, tokens))

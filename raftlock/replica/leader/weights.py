@@ -22,6 +22,10 @@ def hidden_names(table: LockTable, request: Request) -> int:
     """Return how many names a command may touch, beyond its first and those that it asks for."""
     if type(request) is Acquire:
         return _superseded(table, request) if table.queues.waiter_count else 0
+    if type(request) is AcquireClaims:
+        return len(request.holding) + (
+            _superseded(table, request) if table.queues.waiter_count else 0
+        )
     if isinstance(request, LeaseRequest):
         if request.token > table.token:
             # No holder has been told this token, but it may be granted before the command applies.
@@ -30,8 +34,6 @@ def hidden_names(table: LockTable, request: Request) -> int:
         return (
             len(grant.claims) - 1 if claimed.count and (grant := claimed.get(request.token)) else 0
         )
-    if type(request) is AcquireClaims:
-        return len(request.holding) + _superseded(table, request)
     if isinstance(request, Cancel | WaitTimeout) and (session := table.session(request.session)):
         last = session.slots.get(request.slot)
         if last is not None and isinstance(last.of, ClaimGrant | ClaimWaiter):

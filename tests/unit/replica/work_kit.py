@@ -142,7 +142,8 @@ class Crowded(Node):
         self.do([self.claim(session, ["ending"], SHARED) for session in ending])
         self.do([self.new(r.CloseSession, one) for one in (self.ended, self.unswept, *ending)])
         # Each of these costs as much as there is once, and from then on only what has changed.
-        self.do([self.new(r.Get, name, False) for name in ("orphans/first", "ending")])
+        crowded = "full", "orphans/first", "orphans/last", "ending"
+        self.do([self.new(r.Describe, name, "1", 1, False) for name in crowded])
         assert [self.table.has_orphans(name) for name in ("full", "ending")] == [False, True]
         for by, what in (ListBy.SESSION, self.owner), (ListBy.PREFIX, ""), (ListBy.OWNER, "ann"):
             self.do([self.new(r.List, by, what, "", 1, False)])
