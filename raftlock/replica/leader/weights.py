@@ -23,17 +23,14 @@ def hidden_names(table: LockTable, request: Request) -> int:
     if type(request) is Acquire:
         return _superseded(table, request) if table.queues.waiter_count else 0
     if type(request) is AcquireClaims:
-        return len(request.holding) + (
-            _superseded(table, request) if table.queues.waiter_count else 0
-        )
+        superseded = _superseded(table, request) if table.queues.waiter_count else 0
+        return superseded + len(request.holding)
     if isinstance(request, LeaseRequest):
         if request.token > table.token:
             # No holder has been told this token, but it may be granted before the command applies.
             return CLAIMS_MAX - 1
-        claimed = table.grants.claimed
-        return (
-            len(grant.claims) - 1 if claimed.count and (grant := claimed.get(request.token)) else 0
-        )
+        grant = table.grants.claimed.get(request.token)
+        return 0 if grant is None else len(grant.claims) - 1
     if isinstance(request, Cancel | WaitTimeout) and (session := table.session(request.session)):
         last = session.slots.get(request.slot)
         if last is not None and isinstance(last.of, ClaimGrant | ClaimWaiter):
