@@ -51,7 +51,7 @@ def test_each_release_has_one() -> None:
     assert [expected(f"version-{n}")["opens_to"]["version"] for n in (1, 6, 7)] == [1, 6, 7]
     assert expected("version-6")["increments"] > 0
     assert 8 in [expected(name)["opens_to"]["version"] for name in WITH_CLAIMS]
-    assert {9, 10} <= {expected(name)["opens_to"]["version"] for name in WITH_KEYS}
+    assert {9, 10, 11} <= {expected(name)["opens_to"]["version"] for name in WITH_KEYS}
 
 
 @pytest.mark.parametrize("release", RELEASES)
