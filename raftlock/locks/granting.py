@@ -7,6 +7,7 @@ undone, the leader continues with sweeps.
 
 from collections import deque
 from collections.abc import Iterable
+from functools import partial
 from itertools import islice
 
 from msgspec.structs import astuple
@@ -19,7 +20,7 @@ from raftlock.locks.store.session import Session
 from raftlock.locks.store.size import REMEMBERED_SIZE, SLOT_SIZE, claims_size
 from raftlock.locks.versions import ENTRY_STEPS_SINCE, SHORT_WAITS_SINCE
 from raftlock_wire import limits
-from raftlock_wire.answers import OfferedEvent
+from raftlock_wire.answers import GrantedEvent, OfferedEvent
 from raftlock_wire.effects import Effect
 from raftlock_wire.messages import GrantState, Transition
 from raftlock_wire.requests import Acquire, AnyAcquire, Claim
@@ -232,8 +233,9 @@ def _serve(state: State, session: Session, waiter: Waiter, applied: Applied) -> 
     grant = issue(state, session, waiter, waiter.principal, waiter.address, offer=not held)
     applied.updated_grants.append(grant)
     applied.transitions.append((Transition.GRANTED if held else Transition.OFFERED, grant))
+    event = partial(GrantedEvent, held=True) if held else OfferedEvent
     applied.events.append(
-        OfferedEvent(
+        event(
             session=grant.session,
             count=session.count_event(),
             slot=grant.slot,
@@ -241,7 +243,6 @@ def _serve(state: State, session: Session, waiter: Waiter, applied: Applied) -> 
             resource=grant.resource,
             token=grant.token,
             rev=grant.rev,
-            held=held,
         )
     )
     _note_grant(Effect.GRANTED if held else Effect.OFFERED, grant, applied, grant.slot, grant.n)

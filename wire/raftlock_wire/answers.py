@@ -518,8 +518,13 @@ class OfferedEvent(SessionEvent, kw_only=True):
     resource: str
     token: int
     rev: int
+
+
+class GrantedEvent(OfferedEvent, kw_only=True):
+    """The same after a short wait, which ends in a grant with its whole TTL (L10)."""
+
     held: bool = False
-    """The wait was short, so this is a grant with its whole TTL instead of an offer (L10)."""
+    """False if an offer was read as this."""
 
 
 class TimeoutEvent(SessionEvent, kw_only=True):

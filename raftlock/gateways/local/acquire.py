@@ -220,7 +220,7 @@ class Acquisition:
 
     # Waiting
 
-    async def _wait(self) -> answers.OfferedEvent | None:
+    async def _wait(self) -> answers.GrantedEvent | None:
         """Wait in the queue. Return the news of a grant or an offer, or None if the acquire must be repeated to learn its state."""
         poll_s = KEEP_ALIVE_S
         if self.keyed:
@@ -252,14 +252,14 @@ class Acquisition:
                 continue
             code = answers.Pushed.from_array(event).code
             if code == Event.OFFERED:
-                offer = answers.OfferedEvent.from_array(event)
+                offer = answers.GrantedEvent.from_array(event)
                 return offer if self._is_ours(offer) else None
             if code == Event.TIMEOUT and self._is_ours(answers.TimeoutEvent.from_array(event)):
                 self.unresolved = False
                 raise self._timed_out()
             return None
 
-    def _is_ours(self, event: answers.OfferedEvent | answers.TimeoutEvent) -> bool:
+    def _is_ours(self, event: answers.GrantedEvent | answers.TimeoutEvent) -> bool:
         # An event can be late or repeated, and so be about the session's previous acquire.
         return (event.session, event.slot, event.n) == (self._session, SLOT, self._n)
 

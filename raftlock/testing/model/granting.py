@@ -78,8 +78,8 @@ class Granting:
         is_short = waited_us <= limits.SHORT_WAIT_MS_MAX * 1_000 and 3 * waited_us <= ttl_ms * 1_000
         held = is_short and self.version >= SHORT_WAITS_SINCE
         self._grant(waiter, offer=not held)
-        fields = (waiter.slot, waiter.n, waiter.resource, self.token, self._index, held)
-        self._push(waiter.session, Event.OFFERED, *fields)
+        fields = (waiter.slot, waiter.n, waiter.resource, self.token, self._index)
+        self._push(waiter.session, Event.OFFERED, *fields, *([True] if held else []))
 
     def _end(self, grant: Acquire, cause: Transition) -> None:
         """End a grant on all its names (P3), and serve their queues."""

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from raftlock.locks import Applied
 from raftlock.testing.checks.claims import Asked, Holdings
-from raftlock_wire.answers import OfferedEvent
+from raftlock_wire.answers import GrantedEvent, OfferedEvent
 from raftlock_wire.requests import EndDeadlock, Request
 
 
@@ -39,7 +39,7 @@ def in_effects(request: Request, added: Applied) -> Iterator[str]:
     """Yield the situations in what one command did."""
     served = [event for event in added.events if isinstance(event, OfferedEvent)]
     tokens = {event.token for event in served}
-    if any(event.held for event in served):
+    if any(isinstance(event, GrantedEvent) for event in served):
         yield "a short wait ends in a grant"
     if len(served) > 1:
         yield "one command serves several waiters"

@@ -57,7 +57,7 @@ class Answer(NamedTuple):
         return (
             self.names[:-1]
             if self.names[count:]
-            in [("forcing",), ("etcd_keys",), ("activity",), ("rate_max",), ("shards",)]
+            in [("forcing",), ("etcd_keys",), ("activity",), ("rate_max",), ("shards",), ("held",)]
             else self.names
         )
 

@@ -289,7 +289,6 @@ def _waiting(r: Recorder) -> None:
     r.served.advance(200)
     r.event("timeout", 2)
     r.acquire("acquire that waited in vain, again", (session, 3, 1), "queue", wait_ms=100)
-    r.served.advance(2_000)
     r.ask("", Op.RELEASE, "queue", holder[4])
     offer = r.event("offered", 1)
     grant = offer[6:8]
@@ -299,11 +298,6 @@ def _waiting(r: Recorder) -> None:
     r.ask("change ttl of an offer", Op.CHANGE_TTL, *grant, 5_000, offer[8])
     r.ask("renew of an offer: taken up", Op.RENEW, [grant])
     r.acquire("", (session, 4, 1), "queue", wait_ms=60_000)
-    r.ask("", Op.RELEASE, *grant)
-    grant = r.event("granted after a short wait", 1)[6:8]
-    r.acquire("acquire that waited briefly, asked again", (session, 4, 1), "queue", wait_ms=60_000)
-    r.acquire("", (session, 4, 2), "queue", wait_ms=60_000)
-    r.served.advance(400)
     r.ask("", Op.RELEASE, *grant)
     r.event("offered, with a lease of its own", 1)
     r.served.advance(2_100)
@@ -315,6 +309,15 @@ def _waiting(r: Recorder) -> None:
     r.acquire("", (session, 5, 1), "full", ttl_ms=60_000)
     r.acquire("", (session, 6, 1), "full", wait_ms=60_000)
     r.acquire("acquire that finds the queue full", (session, 7, 1), "full", wait_ms=60_000)
+
+
+def _short_wait(r: Recorder) -> None:
+    session = r.session()
+    holder = r.acquire("", (session, 0, 1), "queue", ttl_ms=60_000)
+    r.acquire("", (session, 1, 1), "queue", wait_ms=60_000)
+    r.ask("", Op.RELEASE, "queue", holder[4])
+    r.event("granted after a short wait", 1)
+    r.acquire("acquire that waited briefly, asked again", (session, 1, 1), "queue", wait_ms=60_000)
 
 
 def _forced(r: Recorder) -> None:
@@ -591,6 +594,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _tokens: Recorder,
     _quotas: Recorder,
     _shards: lambda: Recorder(version=10, shard=0),
+    _short_wait: lambda: Recorder(version=11),
 }
 
 

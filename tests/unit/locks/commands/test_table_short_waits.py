@@ -47,4 +47,4 @@ def test_older_versions_make_an_offer_after_any_wait():
     log = Log(version=SHORT_WAITS_SINCE - 1)
 
     assert served(log, waited_us=1_000).state is GrantState.OFFERED
-    assert log.effects["events"][0][-1] is False
+    assert len(log.effects["events"][0]) == 9, "the event has no `held`"
