@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from raftlock.client import values
+from raftlock.client.deferred import values
 from raftlock.client.errors import BadRequest, ChangeRefused
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

@@ -1,15 +1,24 @@
 """Which of a client's locks are in use by a `with` block, so that closing must not release them."""
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from raftlock.client.core.handles import Handle
 from raftlock.client.locking.generators import Generators
 
-if TYPE_CHECKING:
-    from raftlock.client.locking.lock import Lock
-
 CLOSED = "the client was closed"
+
+
+class Lock(Protocol):
+    """What is needed of a block's lock."""
+
+    @property
+    def handle(self) -> Handle: ...
+
+    @property
+    def outermost(self) -> Lock: ...
+
+    def end(self, why: str) -> None: ...
 
 
 class Blocks:
