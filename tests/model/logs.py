@@ -47,8 +47,9 @@ def random_log(seed: int, length: int, *, sizes: bool = True) -> list[Entry]:
     next_n: dict[tuple[int, int], int] = {}
     while len(log) < length:
         index, stamp, wall = len(log) + 1, len(log) * 1_000, len(log) * 2_000
-        # The wall clock jumps, so that some waits end in grants and others in offers.
-        wall += len(log) // 8 * 2_000_000
+        if sizes:
+            # The wall clock jumps, so that some waits end in grants and others in offers.
+            wall += len(log) // 8 * 2_000_000
         groups = []
         for group in range(rng.randint(1, 2)):
             requests = [

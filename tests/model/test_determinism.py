@@ -188,10 +188,10 @@ def test_sweeps_end_what_ended_sessions_left() -> None:
     for session in list(table.sessions.by_nonce.values()):
         index += 1
         request = CloseSession(1, session)
-        apply(table, (index, index * 1_000, index * 2_000, (("", "", request),)))
+        apply(table, (index, index * 1_000, table.wall_us, (("", "", request),)))
     while sweeps := open_sweeps(table):
         index += 1
-        apply(table, (index, index * 1_000, index * 2_000, (("", "", *sweeps),)))
+        apply(table, (index, index * 1_000, table.wall_us, (("", "", *sweeps),)))
     in_session = [grant for grant in table.grants if not grant.ttl_ms]
     left = list(table.sessions)
 

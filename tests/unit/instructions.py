@@ -6,9 +6,6 @@ from contextlib import contextmanager
 from sys import monitoring
 from types import CodeType
 
-TOOL = 4
-"""An id of `sys.monitoring` that no debugger, profiler or coverage has."""
-
 
 class Instructions:
     """Counts the instructions of Python that run in the thread that made it."""
@@ -26,10 +23,11 @@ class Instructions:
 def counted() -> Iterator[Instructions]:
     """Count what runs within."""
     found = Instructions()
-    monitoring.use_tool_id(TOOL, __name__)
-    monitoring.register_callback(TOOL, monitoring.events.INSTRUCTION, found.note)
-    monitoring.set_events(TOOL, monitoring.events.INSTRUCTION)
+    tool = next(number for number in (3, 4) if monitoring.get_tool(number) is None)
+    monitoring.use_tool_id(tool, __name__)
+    monitoring.register_callback(tool, monitoring.events.INSTRUCTION, found.note)
+    monitoring.set_events(tool, monitoring.events.INSTRUCTION)
     try:
         yield found
     finally:
-        monitoring.free_tool_id(TOOL)
+        monitoring.free_tool_id(tool)

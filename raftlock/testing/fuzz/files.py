@@ -47,6 +47,7 @@ from raftlock.audit.stores.manifest import (
 from raftlock.locks import CLAIMS_SINCE, SIZE_SINCE, LockTable, UnknownVersion
 from raftlock.locks.snapshot.chunks import CHANGED, CLAIMED, INCREMENT, NO_SESSION
 from raftlock.locks.store.claimed import PAGE_TOKENS
+from raftlock.locks.versions import SHORT_WAITS_SINCE
 from raftlock.storage import Damaged
 from raftlock.storage.metadata import IDENTITY, VOTES, VoteFile, read_identity
 from raftlock.storage.records import (
@@ -260,10 +261,16 @@ _CLAIMS: _Batches = (
     ((10, 9, "c", TOKEN + 2), (24, 1, 2, 4, 1, (("d", 1, 0),), "p", 0, 9_000, None, ())),
 )
 """The same for claims: each kind of holder, waiter and refusal, a forcing and a deadlock."""
+_SHORT_WAIT: _Batches = (
+    (*_EXCLUSIVE[0], (int(Op.SET_VERSION), 0, SHORT_WAITS_SINCE)),
+    *_EXCLUSIVE[1:3],
+    ((10, 9, "order:1", TOKEN),),
+)
 _LOGS: dict[str, Sequence[Sequence[Any]]] = {
     "exclusive": _EXCLUSIVE,
     "claims": _CLAIMS,
     "keys": KEY_LOG,
+    "short wait": _SHORT_WAIT,
 }
 
 

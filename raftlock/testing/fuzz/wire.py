@@ -82,6 +82,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (30, 30, "192.0.2.4:7411"),
     (31, 31, ""),
     (60, 60, 1, "c" * 32, "d" * 32, "its disks are lost"),
+    (61, 61, "the power is back"),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(

@@ -37,7 +37,7 @@ def test_what_is_kept_is_what_lies_there(keep: RetentionPolicy) -> None:
 
 
 def test_a_gap_is_told_from_a_segment() -> None:
-    """A node that got a snapshot lacks what lies before it: one gap, beside its segments."""
+    """A node that got a snapshot lacks what lies before it: whole segments, and the start of the open one."""
     state = _state_at(150)
     disk = sim_disk()
     log = audit_on(disk)
@@ -45,7 +45,7 @@ def test_a_gap_is_told_from_a_segment() -> None:
     log.install(snapshot_index=150, state=state)
     log.append(records()[150:])
 
-    assert (log.kept, log.kept.gaps) == (in_directory(disk), 1)
+    assert (log.kept, log.kept.gaps) == (in_directory(disk), 2)
 
 
 def _state_at(index: int) -> bytes:
