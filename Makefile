@@ -9,7 +9,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -79,8 +79,14 @@ test-oldest: $(STAMP) ## Run all tests with the oldest libraries that pyproject.
 	  $$(sed -n '/^dependencies/,/^sql/p' pyproject.toml | grep -o '[a-z0-9-]*>=[0-9.]*' | tr '>' '=')
 	@PYTHONPATH=$(abspath $(VENV)/oldest) $(MAKE) --no-print-directory test-all
 
-sim: $(STAMP) ## Run 200 seeds of the simulator
-	@$(BIN)/python -m raftlock.testing.sim --seeds 0-199 --jobs 2
+sim: $(STAMP) ## Run the simulator (SEEDS=0-199 PROFILE=…)
+	@$(BIN)/python -m tests.verification.sim --seeds $(or $(SEEDS),0-199) $(if $(PROFILE),--profile $(PROFILE)) --jobs 2
+
+mutants: $(STAMP) ## Plant each known bug, and check that a test catches it
+	@$(BIN)/python -m tests.verification.mutants --jobs 2
+
+explore: $(STAMP) ## Model-check the worlds that close within minutes
+	@$(BIN)/python -m tests.verification.explore $(addprefix --world=,lease cut cancel offer offer-late writer-gives-up names-cancel)
 
 chaos: $(STAMP) ## Inject faults into a real cluster and check its history (SEED=… MINUTES=… SHARDS=…)
 	@exec $(BIN)/python jepsen-style $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SHARDS),--shards $(SHARDS))

@@ -18,7 +18,7 @@ from chaos import known_bad, large_table, network
 from chaos.abuse import command as abuse
 from chaos.audit import command as audit
 from chaos.conductor import Conductor, Options
-from raftlock.testing.mutants.bugs import BUGS
+from tests.verification.mutants.bugs import BUGS
 
 EXIT_CANNOT = 77
 MODES = {"abuse": abuse.main, "audit": audit.main, "known-bad": known_bad.main}
@@ -68,7 +68,7 @@ def _arguments() -> argparse.ArgumentParser:
         metavar="BUG",
         default="",
         choices=["", *BUGS],
-        help="plant this bug in the nodes and clients; for the names, run python -m raftlock.testing.mutants --list",
+        help="plant this bug in the nodes and clients; for the names, run python -m tests.verification.mutants --list",
     )
     parser.add_argument(
         "--folder",

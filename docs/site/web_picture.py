@@ -22,7 +22,7 @@ from PIL import Image
 
 from raftlock.client import AsyncClient
 from raftlock.client.async_client import fetch_status
-from raftlock.testing.browser import chromium, chromium_path
+from tests.verification.browser import chromium, chromium_path
 
 IMAGES = Path(__file__).parents[1] / "images"
 PICTURES = {

@@ -4,8 +4,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raftlock.testing.linearizability import Claim, Operation, Outcome
-from raftlock.testing.linearizability.lock_model import fit_together
+from tests.verification.linearizability import Claim, Operation, Outcome
+from tests.verification.linearizability.lock_model import fit_together
 
 
 class Belief(NamedTuple):

@@ -11,7 +11,7 @@ from chaos.etcd import checks as etcd
 from chaos.history import merged
 from chaos.workloads import election, exclusive, nested, readers, semaphore, streams, transfers
 from chaos.workloads.base import Records, Tried
-from raftlock.testing.linearizability import Limits, Operation, Outcome, check_history, operations
+from tests.verification.linearizability import Limits, Operation, Outcome, check_history, operations
 
 ACQUIRES_MIN = 50
 """A run with fewer locks held has tested nothing."""

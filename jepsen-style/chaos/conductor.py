@@ -45,7 +45,7 @@ class Options:
     proxies: bool = False
     """TCP proxies on the loopback device, and no namespaces."""
     planted: str = ""
-    """A bug of raftlock.testing.mutants that all nodes and workers get: the run must fail."""
+    """A bug of tests.verification.mutants that all nodes and workers get: the run must fail."""
     large_table: bool = False
     """Many locks are held beside the workers', and the nodes save often."""
 

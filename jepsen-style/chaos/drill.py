@@ -8,7 +8,7 @@ import re
 from collections.abc import Sequence
 
 from chaos.drawing import Drawing
-from raftlock.testing.linearizability import Operation, Outcome
+from tests.verification.linearizability import Operation, Outcome
 
 WIDTH, LEFT, RIGHT, LANE = 1180, 150, 30, 17
 AROUND_NS = 400_000_000

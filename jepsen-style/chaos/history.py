@@ -1,4 +1,4 @@
-"""Writing histories: one file a process, one JSON object a line, in the format of raftlock.testing.linearizability."""
+"""Writing histories: one file a process, one JSON object a line, in the format of tests.verification.linearizability."""
 
 import json
 import time

@@ -23,7 +23,7 @@ from chaos.network import die_with_parent
 from chaos.nodes import RIG
 from chaos.register import lost_updates
 from chaos.wiring import free_ports
-from raftlock.testing.linearizability import operations
+from tests.verification.linearizability import operations
 
 PROVES = ("linearizable", "no two holders", *WORKLOADS, large_table.NAME, shards.FOREIGN)
 """The checks whose failure says that a bug was found. A node that stops itself is no finding about its answers."""

@@ -6,8 +6,8 @@ The rig's known-bad check runs nodes by this. The product itself has no flag for
 import sys
 
 from raftlock.cli.main import main
-from raftlock.testing.mutants.bugs import BUGS
-from raftlock.testing.mutants.planting import planted
+from tests.verification.mutants.bugs import BUGS
+from tests.verification.mutants.planting import planted
 
 if __name__ == "__main__":
     name = sys.argv.pop(1)

@@ -3,8 +3,8 @@
 import sys
 
 from chaos.worker import main
-from raftlock.testing.mutants.bugs import BUGS
-from raftlock.testing.mutants.planting import planted
+from tests.verification.mutants.bugs import BUGS
+from tests.verification.mutants.planting import planted
 
 if __name__ == "__main__":
     name = sys.argv.pop(1)

@@ -15,7 +15,7 @@ from chaos.checks import Check, longest_gap
 from chaos.drawing import Drawing
 from chaos.drill import around
 from raftlock.templating import template_environment
-from raftlock.testing.linearizability import Operation, Outcome
+from tests.verification.linearizability import Operation, Outcome
 
 WIDTH, LEFT, RIGHT = 1180, 160, 44
 LANE, CHART = 22, 110

@@ -11,7 +11,7 @@ from chaos.raw import STRAY
 from chaos.report import Fault
 from chaos.workloads.exclusive import name_on
 from raftlock.client import AsyncClient, RaftlockError, Unavailable
-from raftlock.testing.linearizability import Operation, Outcome
+from tests.verification.linearizability import Operation, Outcome
 
 ALONE = "a shard fails alone"
 FOREIGN = "foreign names are refused"

@@ -1,4 +1,1 @@
-"""Tools that test the production code: simulator, model checker, fuzzer and history checker.
-
-They ship with the package, so that users can replay a seed.
-"""
+"""The pytest fixture `lock_service`, for the tests of programs that take locks."""

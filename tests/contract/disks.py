@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from raftlock.storage import OsDisk
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.disks.simulated import SimDisk
+from raftlock.testing.fixture.disk import MemoryDisk
+from tests.verification.disks.simulated import SimDisk
 
 
 class Opened:

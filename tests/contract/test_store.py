@@ -13,10 +13,10 @@ from raftlock.storage import (
     SnapshotGone,
     Store,
 )
-from raftlock.testing.storage_tables.recording import CONFIG, MEMBERS, NODE, TTL_MS, Run
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 from tests.contract.disks import Opened
+from tests.verification.storage_tables.recording import CONFIG, MEMBERS, NODE, TTL_MS, Run
 
 
 @pytest.fixture

@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from raftlock.storage import DiskFailed, NoRoom, Recovered
-from raftlock.testing.disks.simulated import CrashPoint, Kept, SimDisk
-from raftlock.testing.storage_tables.recording import Run, Twin
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 from tests.properties import examples
+from tests.verification.disks.simulated import CrashPoint, Kept, SimDisk
+from tests.verification.storage_tables.recording import Run, Twin
 
 type Operation = Callable[[Run], object]
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from moto.server import ThreadedMotoServer
 
-from raftlock.testing.s3_store import client_of
+from tests.verification.s3_store import client_of
 
 
 class MotoStore:

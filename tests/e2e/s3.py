@@ -14,8 +14,8 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from raftlock.testing.s3_store import KEYS, REGION, SERVER, S3Store, runs_already
 from tests.tools import unavailable
+from tests.verification.s3_store import KEYS, REGION, SERVER, S3Store, runs_already
 
 _RUN = f"raftlock-test-{uuid4().hex[:8]}-"
 _numbers = count(1)

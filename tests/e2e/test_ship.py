@@ -18,7 +18,6 @@ from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.put_options import BANDWIDTH_MIN
 from raftlock.cli.main import main
 from raftlock.client import Client
-from raftlock.testing.s3_store import REGION, S3Store
 from tests.e2e.clock import clocked
 from tests.e2e.conftest import Cluster
 from tests.e2e.moto_store import moto
@@ -26,6 +25,7 @@ from tests.e2e.s3 import Store, new_bucket, s3, store
 from tests.e2e.scrape import settled
 from tests.e2e.test_audit import fill, wait_for
 from tests.unit.audit.ship_kit import FEW, MemoryTier, contents, files_of_days, node
+from tests.verification.s3_store import REGION, S3Store
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("s3"), pytest.mark.slow]
 __all__ = ["moto", "s3", "store"]

@@ -19,10 +19,10 @@ from raftlock.audit.stores.store import ObjectStore, StoreRefused, sha256_of
 from raftlock.cli.main import main
 from raftlock.server.audit.shipper_process import shipper_command
 from raftlock.server.config.load import config_from
-from raftlock.testing.s3_store import S3Store
 from tests.e2e.moto_store import moto
 from tests.e2e.s3 import Store, moto_only, new_bucket, s3, store
 from tests.unit.audit.ship_kit import files_of_days, node
+from tests.verification.s3_store import S3Store
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("s3"), pytest.mark.slow]
 __all__ = ["moto", "s3", "store"]

@@ -12,9 +12,9 @@ from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.restore import Thawing, thaw
 from raftlock.audit.stores.s3 import BucketStore
 from raftlock.cli.main import main
-from raftlock.testing.s3_store import KEYS
 from tests.e2e.moto_store import MotoStore, moto
 from tests.unit.audit.ship_kit import node
+from tests.verification.s3_store import KEYS
 
 pytestmark = pytest.mark.slow
 

@@ -10,13 +10,13 @@ import pytest
 
 from deploy.cluster import wait_for
 from deploy.engine import NoEngine, working_engine
-from raftlock.testing.s3_store import KEYS, REGION
 from raftlock_wire.shards import shard_of
 from tests.e2e.moto_store import moto  # noqa: F401
 from tests.helm.control_plane import Refused
 from tests.helm.kubelet import Kubelet
 from tests.helm.namespace import MANUAL, Namespace, example
 from tests.tools import unavailable
+from tests.verification.s3_store import KEYS, REGION
 
 DOMAIN = "raftlock-nodes.locks.svc.cluster.local"
 SERVICE = "raftlock.locks.svc"

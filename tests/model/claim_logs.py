@@ -6,11 +6,11 @@ They are built against the model, so that most tokens are current and many cycle
 import random
 
 from raftlock.locks import VERSIONS
-from raftlock.testing.model import Model
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.requests import from_fields
 from tests.model.logs import FIRST_TOKEN
+from tests.verification.model import Model
 
 NAMES = ("a", "a/b", "b", "c" * 100, "ü")
 OWNERS = ("o", "p", "ö" * 20)

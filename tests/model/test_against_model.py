@@ -7,12 +7,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftlock.locks import VERSIONS, LockTable, open_sweeps
-from raftlock.testing.checks.model import ModelChecks
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.requests import from_fields
 from tests.model.logs import FIRST_TOKEN, NAMES
 from tests.properties import examples
 from tests.unit.locks.kit import list_page
+from tests.verification.checks.model import ModelChecks
 
 names = st.sampled_from(NAMES[:2])
 sessions = st.integers(1, 4)

@@ -9,7 +9,6 @@ import pytest
 from raftlock.locks import LockTable, listing, open_sweeps, queries
 from raftlock.locks.snapshot import chunks, dirty
 from raftlock.locks.store import claimed, holders, wait_queue
-from raftlock.testing.checks.model import ModelChecks, plain
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, ListBy, Op, Transition
 from raftlock_wire.own import pack_own
@@ -18,6 +17,7 @@ from raftlock_wire.status import Status
 from tests.model.claim_logs import NAMES, OWNERS, claim_log
 from tests.model.logs import FIRST_TOKEN, apply
 from tests.model.test_determinism import load, results
+from tests.verification.checks.model import ModelChecks, plain
 
 SEEDS = range(12)
 SELECTIONS = {

@@ -16,12 +16,12 @@ from raftlock.locks.snapshot import chunks, dirty
 from raftlock.locks.store import claimed, index, name_index
 from raftlock.replica.leader.queries import session_answer
 from raftlock.replica.tenants import usage
-from raftlock.testing.checks.model import ModelChecks, plain
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import Attach
 from tests.model import claim_logs, test_claim_logs, test_key_logs
 from tests.model.logs import apply
 from tests.model.test_determinism import load
+from tests.verification.checks.model import ModelChecks, plain
 
 NONCES = [bytes([number]) * 16 for number in range(5)]
 PRINCIPALS = ("", "bob", "eve")

@@ -9,7 +9,6 @@ import pytest
 from raftlock.locks import LockTable
 from raftlock.locks.keys.reads import KeyReads
 from raftlock.locks.snapshot import chunks, reader
-from raftlock.testing.checks.model import ModelChecks, plain
 from raftlock_wire import limits
 from raftlock_wire.keys import KeysRefused, Problem
 from raftlock_wire.messages import Op
@@ -20,6 +19,7 @@ from tests.model.key_logs import Operations, key_log
 from tests.model.logs import apply
 from tests.model.test_claim_logs import check_snapshots_and_reloads, compare_reads
 from tests.model.test_determinism import load
+from tests.verification.checks.model import ModelChecks, plain
 
 SEEDS = range(12)
 LEFT_MS = 77

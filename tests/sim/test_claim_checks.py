@@ -6,13 +6,13 @@ import pytest
 
 from raftlock.client.core.changes import change_of
 from raftlock.locks import CLAIMS_SINCE, LockTable
-from raftlock.testing.checks.claims import Asked, Holdings
-from raftlock.testing.checks.deadlocks import on_certain_cycles, stuck
-from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.checks.model import ModelChecks
-from raftlock.testing.checks.watches import Follower, WatchChecks
 from raftlock_wire.requests import Acquire, Claim, Genesis, OpenSession, Release, SetVersion
 from raftlock_wire.watching import Change
+from tests.verification.checks.claims import Asked, Holdings
+from tests.verification.checks.deadlocks import on_certain_cycles, stuck
+from tests.verification.checks.invariants import Violation
+from tests.verification.checks.model import ModelChecks
+from tests.verification.checks.watches import Follower, WatchChecks
 
 EXCLUSIVE, SHARED = (1, 1), (1, 0)
 

@@ -12,7 +12,6 @@ from raftlock.replica.disk.jobs import WriteDone
 from raftlock.replica.leases.suspects import SEARCH_AFTER_US, Suspects
 from raftlock.replica.replica import Replica
 from raftlock.storage.metadata import VoteFile
-from raftlock.testing.disks.simulated import Kept, SimDisk
 from raftlock_wire.entry import Entry, EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.messages import Op
@@ -21,6 +20,7 @@ from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted, info
 from tests.unit.raft.kit import append, entry, node, settle
 from tests.unit.replica.kit import Nodes, keep_alive, members_of, renew
+from tests.verification.disks.simulated import Kept, SimDisk
 
 NAMES = [f"r{i}" for i in range(8)]
 

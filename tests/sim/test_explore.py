@@ -29,23 +29,23 @@ from raftlock.replica.leader.read_index import Reads
 from raftlock.replica.leases import deadlines, renewals
 from raftlock.replica.leases.renewals import Renewals
 from raftlock.replica.replica import Replica
-from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.explore import __main__ as command
-from raftlock.testing.explore import parts
-from raftlock.testing.explore.lease_client import Act
-from raftlock.testing.explore.lease_state import LeaseBounds
-from raftlock.testing.explore.lease_world import LeaseWorld
-from raftlock.testing.explore.parts import Parts
-from raftlock.testing.explore.raft_world import RaftBounds, RaftWorld, members
-from raftlock.testing.explore.search import Choice, Searched, State, World, search
-from raftlock.testing.explore.worlds import SESSION_STEP_US, STEP_US, WORLDS, world
-from raftlock.testing.mutants.bugs import BUGS
-from raftlock.testing.mutants.planting import planted
 from raftlock_wire.answers import Answer, Cancelled
 from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.invariant import check
 from raftlock_wire.requests import Cancel, ExpireLock, Request
+from tests.verification.checks.invariants import Violation
+from tests.verification.explore import __main__ as command
+from tests.verification.explore import parts
+from tests.verification.explore.lease_client import Act
+from tests.verification.explore.lease_state import LeaseBounds
+from tests.verification.explore.lease_world import LeaseWorld
+from tests.verification.explore.parts import Parts
+from tests.verification.explore.raft_world import RaftBounds, RaftWorld, members
+from tests.verification.explore.search import Choice, Searched, State, World, search
+from tests.verification.explore.worlds import SESSION_STEP_US, STEP_US, WORLDS, world
+from tests.verification.mutants.bugs import BUGS
+from tests.verification.mutants.planting import planted
 
 OWN = Act("acquire", "r", 100)
 WAIT = Act("acquire", "r", 100, 60_000)

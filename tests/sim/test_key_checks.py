@@ -4,11 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftlock.locks import KEYS_SINCE, LockTable
-from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.checks.key_watches import KeyWatchChecks
-from raftlock.testing.checks.keys import KeyChecks, Reliance
-from raftlock.testing.checks.model import ModelChecks, plain
-from raftlock.testing.sim.world.world import World
 from raftlock_wire.keys import NO_END, KeysWatched, KeyWatchEnd, Put, Txn
 from raftlock_wire.requests import (
     CompactKeys,
@@ -19,6 +14,11 @@ from raftlock_wire.requests import (
     WatchKeys,
     WriteKeys,
 )
+from tests.verification.checks.invariants import Violation
+from tests.verification.checks.key_watches import KeyWatchChecks
+from tests.verification.checks.keys import KeyChecks, Reliance
+from tests.verification.checks.model import ModelChecks, plain
+from tests.verification.sim.world.world import World
 
 SECOND_US = 1_000_000
 

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from raftlock.raft import quorum
-from raftlock.testing.mutants import (
+from tests.verification.mutants import (
     answer_bugs,
     claim_bugs,
     client_bugs,
@@ -19,11 +19,11 @@ from raftlock.testing.mutants import (
     table_bugs,
     version_bugs,
 )
-from raftlock.testing.mutants.__main__ import main
-from raftlock.testing.mutants.bugs import BUGS, share
-from raftlock.testing.mutants.directed import play
-from raftlock.testing.mutants.hunt import hunt
-from raftlock.testing.mutants.planting import DoesNotApply, Edit, Mutant, codes, planted
+from tests.verification.mutants.__main__ import main
+from tests.verification.mutants.bugs import BUGS, share
+from tests.verification.mutants.directed import play
+from tests.verification.mutants.hunt import hunt
+from tests.verification.mutants.planting import DoesNotApply, Edit, Mutant, codes, planted
 
 QUORUM = "raftlock.raft.quorum:majority"
 GENEROUS = Mutant(

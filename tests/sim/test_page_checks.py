@@ -3,9 +3,9 @@
 import pytest
 
 from raftlock.locks import CLAIMS_SINCE
-from raftlock.testing.checks.pages import PageChecks
-from raftlock.testing.model import Model, State
 from raftlock_wire.messages import ListBy, Op
+from tests.verification.checks.pages import PageChecks
+from tests.verification.model import Model, State
 
 
 def holding(names: str) -> State:

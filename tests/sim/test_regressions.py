@@ -22,16 +22,6 @@ from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.jobs import WriteDone, WriteJob
 from raftlock.replica.leases import inherited
 from raftlock.replica.replica import Replica
-from raftlock.testing.checks.audit import check_audit
-from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.checks.leases import LOOK_EVERY, LeaseChecks
-from raftlock.testing.sim.members import MemberChanges
-from raftlock.testing.sim.profiles import draw
-from raftlock.testing.sim.run import TTL_US_MAX, _expect_end, _settled
-from raftlock.testing.sim.world.cluster import SimCluster
-from raftlock.testing.sim.world.network import Network, NetworkFaults
-from raftlock.testing.sim.world.node import AUDIT_RULE
-from raftlock.testing.sim.world.world import World
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 from raftlock_wire.limits import PROTOCOL_VERSION
@@ -40,6 +30,16 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import Log
 from tests.unit.replica.kit import LATE_MS, MS, with_lock
+from tests.verification.checks.audit import check_audit
+from tests.verification.checks.invariants import Violation
+from tests.verification.checks.leases import LOOK_EVERY, LeaseChecks
+from tests.verification.sim.members import MemberChanges
+from tests.verification.sim.profiles import draw
+from tests.verification.sim.run import TTL_US_MAX, _expect_end, _settled
+from tests.verification.sim.world.cluster import SimCluster
+from tests.verification.sim.world.network import Network, NetworkFaults
+from tests.verification.sim.world.node import AUDIT_RULE
+from tests.verification.sim.world.world import World
 
 TOKEN, REV = 77, 5
 STEP_US = 2_000 * MS

@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.sim.ledger import Ledger
-from raftlock.testing.sim.nemesis import Nemesis
-from raftlock.testing.sim.profiles import PROFILES, draw
-from raftlock.testing.sim.run import run_seed
-from raftlock.testing.sim.shrink import shrink
-from raftlock.testing.sim.situations import SITUATIONS, missing, total
-from raftlock.testing.sim.world.world import World
+from tests.verification.checks.invariants import Violation
+from tests.verification.sim.ledger import Ledger
+from tests.verification.sim.nemesis import Nemesis
+from tests.verification.sim.profiles import PROFILES, draw
+from tests.verification.sim.run import run_seed
+from tests.verification.sim.shrink import shrink
+from tests.verification.sim.situations import SITUATIONS, missing, total
+from tests.verification.sim.world.world import World
 
 SEEDS = (
-    "import sys; from raftlock.testing.sim.run import run_seed\n"
+    "import sys; from tests.verification.sim.run import run_seed\n"
     "for profile in sys.argv[1:]:\n"
     "    result = run_seed(26, profile)\n"
     "    assert (result.failure, result.granted > 0) == ('', True), result\n"
@@ -29,10 +29,10 @@ SEEDS = (
 REPEATED = {"everything", "versions"}
 """The profiles that `test_a_seed_decides_a_run` runs and checks anyway."""
 BY_HASH = (
-    "import sys; from raftlock.testing.mutants.planting import Edit, Mutant, planted\n"
-    "edit = Edit('raftlock.testing.sim.world.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
+    "import sys; from tests.verification.mutants.planting import Edit, Mutant, planted\n"
+    "edit = Edit('tests.verification.sim.world.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
     "with planted(Mutant(name='order by hash', breaks='decision 6', edits=(edit,))):\n"
-    "    from raftlock.testing.sim.run import run_seed\n"
+    "    from tests.verification.sim.run import run_seed\n"
     "    for profile in sys.argv[1:]: print(run_seed(26, profile).trace_hash)"
 )
 """The same, with the frames of a turn sent in the order of a set of bytes."""

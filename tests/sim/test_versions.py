@@ -5,15 +5,15 @@ from dataclasses import replace
 import pytest
 
 from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, Versions
-from raftlock.testing.checks.probes import watching
-from raftlock.testing.sim.bounds import small_bounds
-from raftlock.testing.sim.next_version import NEXT, WITH_NEXT
-from raftlock.testing.sim.profiles import VERSIONS as VERSION_FAULTS
-from raftlock.testing.sim.profiles import draw
-from raftlock.testing.sim.run import run_seed
-from raftlock.testing.sim.world.cluster import SimCluster
-from raftlock.testing.sim.world.node import SimNode
-from raftlock.testing.sim.world.world import World
+from tests.verification.checks.probes import watching
+from tests.verification.sim.bounds import small_bounds
+from tests.verification.sim.next_version import NEXT, WITH_NEXT
+from tests.verification.sim.profiles import VERSIONS as VERSION_FAULTS
+from tests.verification.sim.profiles import draw
+from tests.verification.sim.run import run_seed
+from tests.verification.sim.world.cluster import SimCluster
+from tests.verification.sim.world.node import SimNode
+from tests.verification.sim.world.world import World
 
 pytestmark = pytest.mark.slow
 

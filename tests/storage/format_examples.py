@@ -4,7 +4,7 @@
 
 from raftlock.storage import Store, StoreConfig
 from raftlock.storage.records import SEGMENT_HEADER_SIZE
-from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock_wire.entry import Entry, EntryKind, HardState, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.membership import Member, Membership

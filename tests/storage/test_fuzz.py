@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from raftlock.storage import StorageError, Store
 from raftlock.storage.records import SegmentHeader, encode_record, encode_segment_header
-from raftlock.testing.disks.memory import MemoryDisk, overwritten
-from raftlock.testing.storage_tables.recording import CONFIG, NODE, record
+from raftlock.testing.fixture.disk import MemoryDisk, overwritten
+from tests.verification.storage_tables.recording import CONFIG, NODE, record
 
 FILES = record().unsealed.files
 NAMES = st.sampled_from(sorted(FILES))

@@ -1,4 +1,4 @@
-"""The command `python -m raftlock.testing.fuzz`: the kept corpus and a share of fresh inputs, and that it finds bugs."""
+"""The command `python -m tests.verification.fuzz`: the kept corpus and a share of fresh inputs, and that it finds bugs."""
 
 import json
 import random
@@ -31,18 +31,18 @@ from raftlock.storage import Damaged, snapshots
 from raftlock.storage.metadata import VOTES, VoteFile
 from raftlock.storage.records import SegmentHeader
 from raftlock.storage.snapshots import SnapshotFiles
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.fuzz.command import TARGETS, Batch, Progress, batches, main, run_batch
-from raftlock.testing.fuzz.corpus import FILE_SIZE_MAX, Corpus
-from raftlock.testing.fuzz.judge import CHANGED, CRASH, LARGE, SLOW, Target, judge
-from raftlock.testing.fuzz.mutator import SIZE_MAX, Mutator
-from raftlock.testing.fuzz.wire import MEMBERS
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock.transport.frames import FramedProtocol
 from raftlock_wire import codec
 from raftlock_wire.checks import check_request
 from raftlock_wire.effects import Effect
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.membership import decode_membership
+from tests.verification.fuzz.command import TARGETS, Batch, Progress, batches, main, run_batch
+from tests.verification.fuzz.corpus import FILE_SIZE_MAX, Corpus
+from tests.verification.fuzz.judge import CHANGED, CRASH, LARGE, SLOW, Target, judge
+from tests.verification.fuzz.mutator import SIZE_MAX, Mutator
+from tests.verification.fuzz.wire import MEMBERS
 
 KEPT = Corpus(Path(__file__).parent / "corpus")
 
@@ -379,7 +379,7 @@ def test_a_failing_input_is_saved_printed_and_judged_again(
     """Exit code 1, both times, and the file is the one that is named."""
     with (
         patch("raftlock.replica.handshake.unpack", _no_except),
-        patch("raftlock.testing.fuzz.command.limit_process", _forget_errors),
+        patch("tests.verification.fuzz.command.limit_process", _forget_errors),
     ):
         failed = main(["--target", "peer-first", "--inputs", "400", "--failures", str(tmp_path)])
         printed = capsys.readouterr().out

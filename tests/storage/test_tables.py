@@ -1,4 +1,4 @@
-"""The command `python -m raftlock.testing.storage_tables`: a share of its cases, and that it sees what is wrong."""
+"""The command `python -m tests.verification.storage_tables`: a share of its cases, and that it sees what is wrong."""
 
 from collections.abc import Callable, Sequence
 from unittest.mock import patch
@@ -9,9 +9,10 @@ from raftlock.storage import metadata as small_files
 from raftlock.storage.metadata import VoteFile
 from raftlock.storage.records import RecordHeader
 from raftlock.storage.wal import Segment, Wal
-from raftlock.testing.disks.simulated import SimDisk
-from raftlock.testing.storage_tables import command as storage_tables
-from raftlock.testing.storage_tables.command import (
+from raftlock_wire.entry import HardState
+from tests.verification.disks.simulated import SimDisk
+from tests.verification.storage_tables import command as storage_tables
+from tests.verification.storage_tables.command import (
     CRASHED,
     FLIPPED,
     INTERRUPTED,
@@ -27,8 +28,7 @@ from raftlock.testing.storage_tables.command import (
     run_task,
     sector_parts,
 )
-from raftlock.testing.storage_tables.recording import record
-from raftlock_wire.entry import HardState
+from tests.verification.storage_tables.recording import record
 
 
 @pytest.mark.parametrize(("table", "row"), rows())

@@ -236,7 +236,7 @@ def test_the_local_client_knows_no_gateway() -> None:
 def test_a_node_runs_without_the_etcd_extra() -> None:
     """Only the gateway's own process may load its libraries. The node shares `order` with it, and nothing else."""
     graph = import_graph(project_sources())
-    outside = ("raftlock.gateways.etcd", "raftlock.server.etcd.__main__", "raftlock.testing")
+    outside = ("raftlock.gateways.etcd", "raftlock.server.etcd.__main__")
 
     used = {
         imported
@@ -249,14 +249,12 @@ def test_a_node_runs_without_the_etcd_extra() -> None:
     assert graph["raftlock.gateways.etcd.order"] == graph["raftlock.gateways.etcd"] == set()
 
 
-def test_nothing_imports_the_test_kit() -> None:
-    """`raftlock.testing` may import everything, and nothing of the product imports it."""
-    outside = [f for f in files_of("raftlock") if "testing" not in f.parts]
-
+def test_the_product_imports_neither_its_tests_nor_the_fixture() -> None:
     assert [
-        f
-        for f in outside
-        if any(m.startswith("raftlock.testing") for m in imports_of(f.read_text()))
+        (file, module)
+        for file in files_of("raftlock")
+        for module in imports_of(file.read_text())
+        if module.startswith("tests" if "testing" in file.parts else ("tests", "raftlock.testing"))
     ] == []
 
 

@@ -27,7 +27,7 @@ from chaos.nodes import RIG, Nodes
 from chaos.wiring import Loopback
 from raftlock.client import AsyncClient
 from raftlock.client.async_client import fetch_status
-from raftlock.testing.linearizability import Limits, check_history, operations
+from tests.verification.linearizability import Limits, check_history, operations
 
 LIES = "a peer that lies"
 NAMES = (*ABUSES, LIES)

@@ -10,7 +10,7 @@ from typing import Protocol
 from urllib.parse import urlsplit
 
 from chaos.wiring import free_ports
-from raftlock.testing.s3_store import SERVER, S3Store, audit_settings
+from tests.verification.s3_store import SERVER, S3Store, audit_settings
 
 URL = "s3://audit/run"
 

@@ -16,8 +16,8 @@ from chaos.history import Recorder
 from chaos.register import Register, StaleToken, lost_updates, refused_holders, register_path
 from chaos.wiring import in_shards
 from raftlock.client import Claim, Lock, LockLost
-from raftlock.testing.linearizability import Operation
 from raftlock_wire.shards import shard_of
+from tests.verification.linearizability import Operation
 
 MIXED = "mixed/"
 """The prefix of the names with several kinds of holder, so that one watch sees them all."""

@@ -11,10 +11,10 @@ from chaos.beliefs import grants
 from chaos.calls import CountingClient
 from chaos.workloads.base import MIXED, Findings, Records, Tried, Workload
 from raftlock.client import Claim, Lock, RaftlockError
-from raftlock.testing.linearizability import Operation, Outcome
-from raftlock.testing.linearizability.history import NEVER_NS
-from raftlock.testing.linearizability.lock_model import fit_together
 from raftlock_wire.cycles import Wait
+from tests.verification.linearizability import Operation, Outcome
+from tests.verification.linearizability.history import NEVER_NS
+from tests.verification.linearizability.lock_model import fit_together
 
 NAMES = tuple(f"{MIXED}{{nested}}:{number}" for number in range(3))
 APART = f"{MIXED}nested:apart"

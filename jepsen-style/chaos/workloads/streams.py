@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from chaos.beliefs import grants
 from chaos.workloads.base import Findings, Records, Tried
-from raftlock.testing.linearizability import Claim, Outcome
-from raftlock.testing.linearizability.history import NO_LIMIT
-from raftlock.testing.linearizability.lock_model import fit_together
 from raftlock_wire.shards import shard_of
+from tests.verification.linearizability import Claim, Outcome
+from tests.verification.linearizability.history import NO_LIMIT
+from tests.verification.linearizability.lock_model import fit_together
 
 RESUMED = "resumed"
 """The kind of the line with which a watcher records that it opens a watch from its cursor."""

@@ -8,10 +8,10 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
-from raftlock.testing.browser import chromium, chromium_path
 from tests.e2e.node import wait_until
 from tests.e2e.web.conftest import KEYS, Site
 from tests.tools import unavailable
+from tests.verification.browser import chromium, chromium_path
 
 pytestmark = [
     pytest.mark.e2e,

@@ -24,9 +24,9 @@ from raftlock.client.backup import ATTEMPTS_MAX, read_backup
 from raftlock.client.errors import refusal
 from raftlock.server.config.access_file import read_access
 from raftlock.server.config.schema import ConfigError
-from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import unpack
 from raftlock_wire.status import Status
+from tests.verification.disks.simulated import SimDisk
 
 GOLDEN = (Path(__file__).parents[2] / "storage/backups/format-1.backup").read_bytes()
 BACKUP = decode(GOLDEN)

@@ -14,7 +14,6 @@ from raftlock.locks import LockTable
 from raftlock.replica.disk.jobs import load_snapshot
 from raftlock.server.data_dir import open_store
 from raftlock.storage import Recovered, StorageError, Store, StoreConfig
-from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind, HardState, Write
 from raftlock_wire.ids import Index, NodeId, Term
@@ -24,6 +23,7 @@ from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 from tests.model.logs import random_log
 from tests.unit.locks.kit import typed
+from tests.verification.disks.simulated import CrashPoint, SimDisk
 
 ID = NodeId(2)
 MEMBERS = membership(Member(NodeId(i), f"{i:032x}", f"n{i}:1", f"n{i}:2") for i in (1, 2, 3))

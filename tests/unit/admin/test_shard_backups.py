@@ -17,11 +17,11 @@ from raftlock.admin.recover import CannotRecover, OldNode, begin, read_old, refu
 from raftlock.admin.succession import check_stopped, inherit
 from raftlock.locks import Placement
 from raftlock.storage import OsDisk, Store, StoreConfig
-from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import Write
 from tests.unit.admin.test_backup import ADDRESSES, BACKUP, SECOND_US, WEEK_US, raftlock, sealed
 from tests.unit.admin.test_recovery import entries, old_disk
+from tests.verification.disks.simulated import SimDisk
 
 GOLDEN = (Path(__file__).parents[2] / "storage/backups/format-2.backup").read_bytes()
 SET = decode(GOLDEN)

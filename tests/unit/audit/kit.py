@@ -10,12 +10,12 @@ from raftlock.audit.segments.format import HEADER_SIZE, parse_name
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.verify import Report, verify
 from raftlock.locks import VERSIONS, LockTable
-from raftlock.testing.checks.audit import SimSource
-from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.own import pack_own
 from tests.model.logs import random_log
+from tests.verification.checks.audit import SimSource
+from tests.verification.disks.simulated import SimDisk
 
 CLUSTER = "0123456789abcdef0123456789abcdef"
 RULE = CutRule(block_size=700, segment_size=3_000, span_us=150_000)

@@ -13,8 +13,8 @@ from chaos.known_bad import KNOWN, found_in
 from chaos.nemesis import Nemesis
 from chaos.nodes import Nodes
 from chaos.wiring import Loopback
-from raftlock.testing.mutants.bugs import BUGS
-from raftlock.testing.mutants.planting import codes
+from tests.verification.mutants.bugs import BUGS
+from tests.verification.mutants.planting import codes
 
 BEFORE = Phase("before", 0.0, 10.0, Usage(50.0, 30))
 

@@ -17,7 +17,7 @@ from chaos.nemesis import schedule
 from chaos.nodes import Nodes
 from chaos.register import Register, StaleToken, lost_updates, refused_holders
 from chaos.report import Fault, Run, write_report
-from raftlock.testing.linearizability import operations
+from tests.verification.linearizability import operations
 
 NAMES = ["a", "b", "c", "d"]
 

@@ -11,9 +11,9 @@ from chaos.report import Fault
 from chaos.workloads import exclusive, nested, streams
 from chaos.workloads.base import Records
 from chaos.workloads.streams import Scope, Seen
-from raftlock.testing.linearizability import operations
 from raftlock_wire.shards import shard_of
 from tests.unit.chaos.test_chaos import event
+from tests.verification.linearizability import operations
 
 ZERO, ONE = (exclusive.name_on(number, 2) for number in range(2))
 

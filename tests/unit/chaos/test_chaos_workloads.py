@@ -14,8 +14,8 @@ from chaos.workloads import election, nested, readers, semaphore, streams, trans
 from chaos.workloads.base import Records, Setting
 from chaos.workloads.streams import Scope, Seen
 from raftlock.client import Claim, LockLost
-from raftlock.testing.linearizability import Outcome, check_history, operations
 from tests.unit.testing.test_linearizability import MS, op
+from tests.verification.linearizability import Outcome, check_history, operations
 
 
 @pytest.mark.parametrize("name", WORKLOADS)

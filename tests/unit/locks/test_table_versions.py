@@ -3,9 +3,9 @@
 import pytest
 
 from raftlock.locks import VERSIONS, LockTable, SnapshotLoader, UnknownCommand, UnknownVersion
-from raftlock.testing.sim.next_version import NEXT, PASS_OVER, WITH_NEXT, PassOver
 from raftlock_wire.messages import Event, Op
 from tests.unit.locks.kit import ADDRESS, Log
+from tests.verification.sim.next_version import NEXT, PASS_OVER, WITH_NEXT, PassOver
 
 
 def upgraded() -> Log:

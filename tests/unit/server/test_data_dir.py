@@ -15,13 +15,13 @@ from raftlock.replica.leader.batcher import alone
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import DataDir, open_store
 from raftlock.storage import StorageError
-from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.entry import Entry, EntryKind, HardState, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.limits import LOGGED_RENEWAL_TTL_MS_DEFAULT
 from raftlock_wire.membership import Member, Membership, cluster_id_of, membership
 from raftlock_wire.messages import Op
 from tests.unit.audit.kit import RULE, records
+from tests.verification.disks.simulated import SimDisk
 
 INCARNATION = "1" * 32
 CONFIG = ServerConfig(node_id=1, data_dir=Path("/simulated"), segment_size=1 << 20)

@@ -5,11 +5,11 @@ from typing import Any
 
 from raftlock.storage.deferred_delete import SUFFIX as LEFT
 from raftlock.storage.wal import Wal
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.disks.simulated import SimDisk
-from raftlock.testing.storage_tables.recording import Run
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
+from tests.verification.disks.simulated import SimDisk
+from tests.verification.storage_tables.recording import Run
 
 SEGMENT_SIZE = 4096
 

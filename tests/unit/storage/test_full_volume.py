@@ -5,9 +5,9 @@ import pytest
 from raftlock.storage import DiskFailed, Prepared
 from raftlock.storage.store import TEMPORARY
 from raftlock.storage.wal import REWRITE
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.disks.simulated import Kept, SimDisk
+from raftlock.testing.fixture.disk import MemoryDisk
 from tests.unit.storage.kit import run_on, sim_disk
+from tests.verification.disks.simulated import Kept, SimDisk
 
 
 def fill(disk: SimDisk) -> None:

@@ -6,10 +6,10 @@ import pytest
 
 from raftlock.storage import Prepared, Store, deferred_delete, snapshots, store
 from raftlock.storage.deferred_delete import DeferredDelete, retire
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.disks.simulated import SimDisk
-from raftlock.testing.storage_tables.recording import CONFIG, NODE, Run
+from raftlock.testing.fixture.disk import MemoryDisk
 from tests.unit.storage.kit import Diary, in_use, run_on, sim_disk
+from tests.verification.disks.simulated import SimDisk
+from tests.verification.storage_tables.recording import CONFIG, NODE, Run
 
 
 @pytest.fixture(autouse=True)

@@ -6,9 +6,9 @@ import pytest
 
 from raftlock.storage import Damaged, Halted, Store
 from raftlock.storage.metadata import VOTES
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.storage_tables.recording import CONFIG, NODE, Run
+from raftlock.testing.fixture.disk import MemoryDisk
 from tests.unit.storage.kit import run_on
+from tests.verification.storage_tables.recording import CONFIG, NODE, Run
 
 
 def written(state: str) -> Run:

@@ -4,8 +4,8 @@ import errno
 
 import pytest
 
-from raftlock.testing.disks.simulated import CrashPoint, Kept, SimDisk
 from tests.unit.storage.kit import sim_disk
+from tests.verification.disks.simulated import CrashPoint, Kept, SimDisk
 
 
 def with_file(*, synced: bytes, then: bytes = b"") -> SimDisk:

@@ -16,13 +16,13 @@ from raftlock.storage.metadata import (
     read_identity,
     write_identity,
 )
-from raftlock.testing.disks.memory import MemoryDisk, overwritten
-from raftlock.testing.disks.simulated import CrashPoint, Kept
-from raftlock.testing.storage_tables.recording import MEMBERS
+from raftlock.testing.fixture.disk import MemoryDisk, overwritten
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 from tests.unit.storage.kit import Diary, sim_disk
+from tests.verification.disks.simulated import CrashPoint, Kept
+from tests.verification.storage_tables.recording import MEMBERS
 
 A, B = VOTES
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from raftlock.storage import BadSnapshot, SnapshotWriter
 from raftlock.storage.snapshots import SnapshotFiles, file_name
-from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index
 from tests.unit.storage.kit import Diary

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftlock.storage import BadSnapshot, Damaged, DiskFailed, NoRoom, SnapshotWriter
 from raftlock.storage.snapshots import MAGIC, RECEIVING, SAVING, SnapshotFiles, file_name
-from raftlock.testing.disks.memory import MemoryDisk, overwritten
+from raftlock.testing.fixture.disk import MemoryDisk, overwritten
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, Term

@@ -16,12 +16,12 @@ from raftlock.storage import (
     StoreConfig,
 )
 from raftlock.storage.metadata import VOTES
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.disks.simulated import Kept, SimDisk
-from raftlock.testing.storage_tables.recording import CONFIG, MEMBERS, NODE, Run
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock_wire.entry import HardState, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.storage.kit import Diary, entries, in_use, run_on, sim_disk
+from tests.verification.disks.simulated import Kept, SimDisk
+from tests.verification.storage_tables.recording import CONFIG, MEMBERS, NODE, Run
 
 
 def refusal(disk: MemoryDisk) -> str:

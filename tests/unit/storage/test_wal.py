@@ -17,8 +17,7 @@ from raftlock.storage.records import (
     encode_segment_header,
 )
 from raftlock.storage.wal import REWRITE, SPARE
-from raftlock.testing.disks.memory import MemoryDisk, overwritten
-from raftlock.testing.disks.simulated import CrashPoint, Kept
+from raftlock.testing.fixture.disk import MemoryDisk, overwritten
 from raftlock_wire.ids import Index
 from tests.unit.storage.kit import (
     FIRST,
@@ -31,6 +30,7 @@ from tests.unit.storage.kit import (
     sim_disk,
     wal_on,
 )
+from tests.verification.disks.simulated import CrashPoint, Kept
 
 
 def written(*records: int, seal: bool = False) -> MemoryDisk:

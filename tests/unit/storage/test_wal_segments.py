@@ -11,8 +11,7 @@ from raftlock.storage.records import (
     SEGMENT_HEADER_SIZE,
 )
 from raftlock.storage.wal import REWRITE, SLICE_SIZE, SPARE, Wal
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.disks.simulated import CrashPoint, Kept
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock_wire.ids import Index
 from tests.unit.storage.kit import (
     FIRST,
@@ -26,6 +25,7 @@ from tests.unit.storage.kit import (
     sim_disk,
     wal_on,
 )
+from tests.verification.disks.simulated import CrashPoint, Kept
 
 # segments
 

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from raftlock.testing.sim import command as sim
-from raftlock.testing.sim.command import evidence
-from raftlock.testing.sim.situations import SITUATIONS
+from tests.verification.sim import command as sim
+from tests.verification.sim.command import evidence
+from tests.verification.sim.situations import SITUATIONS
 
 
 def line(seed: int, *, failure: str = "", trace_hash: str = "ab") -> dict[str, Any]:

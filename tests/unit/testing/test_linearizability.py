@@ -9,7 +9,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from raftlock.testing.linearizability import (
+from tests.properties import examples
+from tests.unit.testing.lock_histories import honest_history
+from tests.verification.linearizability import (
     HistoryError,
     Limits,
     Operation,
@@ -19,13 +21,11 @@ from raftlock.testing.linearizability import (
     operations,
     read_history,
 )
-from raftlock.testing.linearizability.__main__ import main
-from raftlock.testing.linearizability.check import check_lock
-from raftlock.testing.linearizability.evidence import is_placed
-from raftlock.testing.linearizability.history import FUNCTIONS, NEVER_NS
-from raftlock.testing.linearizability.lock_model import LockModel, LockState
-from tests.properties import examples
-from tests.unit.testing.lock_histories import honest_history
+from tests.verification.linearizability.__main__ import main
+from tests.verification.linearizability.check import check_lock
+from tests.verification.linearizability.evidence import is_placed
+from tests.verification.linearizability.history import FUNCTIONS, NEVER_NS
+from tests.verification.linearizability.lock_model import LockModel, LockState
 
 MS = 1_000_000
 

@@ -4,7 +4,9 @@ import itertools
 
 import pytest
 
-from raftlock.testing.linearizability import (
+from tests.unit.testing.lock_histories import HonestLock, any_claims, honest_history
+from tests.unit.testing.test_linearizability import MS, op
+from tests.verification.linearizability import (
     HistoryError,
     Limits,
     Outcome,
@@ -14,8 +16,6 @@ from raftlock.testing.linearizability import (
     linked_groups,
     operations,
 )
-from tests.unit.testing.lock_histories import HonestLock, any_claims, honest_history
-from tests.unit.testing.test_linearizability import MS, op
 
 EXCLUSIVE, SHARED = (1, 1), (1, 0)
 FOREVER = 1_000_000

@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftlock.testing.checks.history import History, Op
-from raftlock.testing.checks.invariants import Violation
+from tests.verification.checks.history import History, Op
+from tests.verification.checks.invariants import Violation
 
 
 def history(*ops: tuple[str, int, int, int, str]) -> History:

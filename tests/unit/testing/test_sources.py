@@ -5,16 +5,16 @@ from subprocess import run
 
 import pytest
 
-from raftlock.testing.sources import source_id, sources_of
+from tests.verification.sources import source_id, sources_of
 
-SIMULATOR = "raftlock.testing.sim.command"
+SIMULATOR = "tests.verification.sim.command"
 
 
 @pytest.mark.slow
 def test_all_that_a_program_loads_is_its_source() -> None:
     """Every module of ours that the simulator has loaded when it runs a seed is among those that are hashed."""
     program = (
-        "import sys; from raftlock.testing.sim.run import run_seed; import raftlock.testing.sim; run_seed(0, 'everything');"
+        "import sys; from tests.verification.sim.run import run_seed; import tests.verification.sim; run_seed(0, 'everything');"
         "print(*(n for n in sys.modules if n.partition('.')[0] in ('raftlock', 'raftlock_wire')))"
     )
     done = run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
@@ -39,5 +39,5 @@ def test_a_program_is_not_made_of_what_it_never_imports() -> None:
 
 def test_the_hash_is_of_what_it_says() -> None:
     """The same source has the same hash, and another program has another one."""
-    assert source_id(SIMULATOR) == source_id(SIMULATOR) != source_id("raftlock.testing.explore")
+    assert source_id(SIMULATOR) == source_id(SIMULATOR) != source_id("tests.verification.explore")
     assert len(source_id(SIMULATOR)) == 12

@@ -18,11 +18,11 @@ from raftlock.replica.handshake import BootstrapSet, BootstrapTell
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import open_store
-from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
 from raftlock_wire.requests import from_fields
+from tests.verification.disks.simulated import SimDisk
 
 START_US = 1_000_000
 WALL_US = 1_800_000_000_000_000

@@ -19,7 +19,6 @@ from raftlock.audit.segments.backfill import (
 )
 from raftlock.audit.segments.format import HEADER_SIZE, decode_header, encode_block, open_name
 from raftlock.audit.segments.retention import FETCHED
-from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.properties import examples
 from tests.unit.audit.kit import (
     CLUSTER,
@@ -31,6 +30,7 @@ from tests.unit.audit.kit import (
     sim_disk,
     twin_files,
 )
+from tests.verification.disks.simulated import CrashPoint, SimDisk
 
 
 @cache

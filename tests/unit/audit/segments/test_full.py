@@ -6,7 +6,6 @@ import pytest
 
 from raftlock.audit import DROPPED, AuditLog, RetentionPolicy, RetentionResult
 from raftlock.audit.segments.retention import GAP_MARKERS_MAX, AuditUsage
-from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.unit.audit.kit import (
     audit_on,
     finished_files,
@@ -16,6 +15,7 @@ from tests.unit.audit.kit import (
     sim_disk,
     twin_files,
 )
+from tests.verification.disks.simulated import CrashPoint, SimDisk
 
 SPANS = [(int(name[6:26]), int(name[27:47])) for name in twin_files()]
 SIZES = [len(data) for data in twin_files().values()]

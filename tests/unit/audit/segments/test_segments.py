@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 from raftlock.audit import RetentionPolicy
 from raftlock.audit.segments import retention as shelf
 from raftlock.audit.segments.format import parse_name
-from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.properties import examples
 from tests.unit.audit.kit import (
     audit_on,
@@ -20,6 +19,7 @@ from tests.unit.audit.kit import (
     sim_disk,
     twin_files,
 )
+from tests.verification.disks.simulated import CrashPoint, SimDisk
 
 
 def test_a_chain_goes_from_the_first_operation_on() -> None:

@@ -15,7 +15,6 @@ from raftlock.audit import (
     RetentionResult,
 )
 from raftlock.audit.segments.retention import DISK_FULL
-from raftlock.testing.disks.simulated import SimDisk
 from tests.unit.audit.kit import (
     CLUSTER,
     RULE,
@@ -27,6 +26,7 @@ from tests.unit.audit.kit import (
     sim_disk,
     twin_files,
 )
+from tests.verification.disks.simulated import SimDisk
 
 ROOM = sum(map(len, twin_files().values())) // 2
 """What the log leaves of the disk: half of what the records need, and far less than `Keep.size`."""

@@ -14,7 +14,6 @@ from raftlock.audit.segments.format import (
     parse_name,
 )
 from raftlock.audit.segments.verify import Report, verify
-from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.properties import examples
 from tests.unit.audit.kit import (
     Busy,
@@ -25,6 +24,7 @@ from tests.unit.audit.kit import (
     sim_disk,
     twin_files,
 )
+from tests.verification.disks.simulated import CrashPoint, SimDisk
 
 
 class Files:

@@ -4,8 +4,8 @@ import pytest
 
 from raftlock.audit import AuditLog, RetentionPolicy
 from raftlock.audit.segments.retention import AuditUsage
-from raftlock.testing.disks.simulated import SimDisk
 from tests.unit.audit.kit import audit_on, finished_files, records, sim_disk, twin_files
+from tests.verification.disks.simulated import SimDisk
 
 
 def in_directory(disk: SimDisk) -> AuditUsage:

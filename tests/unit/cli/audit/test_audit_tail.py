@@ -19,13 +19,13 @@ from raftlock.cli.audit.sources.nodes import AnyNode, open_nodes
 from raftlock.cli.main import main
 from raftlock.client import AuditPage, NodeStatus
 from raftlock.client.net.node_pages import NodePages
-from raftlock.testing.checks.audit import SimSource
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.audit.kit import audit_on, records, sim_disk
 from tests.unit.audit.ship_kit import node
 from tests.unit.cli.fake_nodes import answering
 from tests.unit.client.fake_node import FakeNode
+from tests.verification.checks.audit import SimSource
 
 
 @pytest.fixture

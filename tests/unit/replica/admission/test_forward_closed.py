@@ -8,11 +8,11 @@ from raftlock.replica.handshake import BootstrapSet
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import config_from
 from raftlock.server.data_dir import open_store
-from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.membership import Member, membership
 from raftlock_wire.messages import Op
+from tests.verification.disks.simulated import SimDisk
 
 
 def follower_of_node_2() -> Replica:

@@ -5,11 +5,11 @@ import errno
 import pytest
 
 from raftlock.replica.disk.jobs import JobRunner, SaveSnapshotJob, StoreChunkJob
-from raftlock.testing.disks.simulated import SimDisk
-from raftlock.testing.storage_tables.recording import Run
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, Term
 from tests.unit.storage.kit import run_on, sim_disk
+from tests.verification.disks.simulated import SimDisk
+from tests.verification.storage_tables.recording import Run
 
 FIRST = SnapshotMeta(Index(1), Term(1), 0, 0, b"", 0, b"")
 

@@ -8,10 +8,10 @@ from raftlock.replica.effects import Effects
 from raftlock.storage import Store, StoreConfig
 from raftlock.storage.disk import Disk
 from raftlock.storage.wal import SLICE_SIZE, SPARE
-from raftlock.testing.disks.memory import MemoryDisk
-from raftlock.testing.storage_tables.recording import NODE
+from raftlock.testing.fixture.disk import MemoryDisk
 from raftlock_wire.entry import Write
 from tests.unit.storage.kit import entry, run_on, sim_disk
+from tests.verification.storage_tables.recording import NODE
 
 SLICES = 3
 """A segment is preallocated in so many parts."""

@@ -16,7 +16,6 @@ from raftlock.replica.disk.jobs import (
 )
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects
-from raftlock.testing.storage_tables.recording import MEMBERS
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, NodeId
@@ -24,6 +23,7 @@ from tests.unit.locks.snapshot.test_increments import every_table_is_large, hold
 from tests.unit.locks.snapshot.test_snapshot import chunks_of
 from tests.unit.replica.disk.test_jobs_no_room import FIRST, runner
 from tests.unit.replica.disk.test_saving import entry, saved
+from tests.verification.storage_tables.recording import MEMBERS
 
 __all__ = ["every_table_is_large"]
 

@@ -2,9 +2,9 @@
 
 from raftlock.locks import VERSIONS
 from raftlock.replica.leader.upgrade import MemberVersions
-from raftlock.testing.sim.next_version import NEXT, WITH_NEXT
 from raftlock_wire.ids import NodeId
 from tests.unit.replica.kit import Nodes, versions_of
+from tests.verification.sim.next_version import NEXT, WITH_NEXT
 
 ALL = [NodeId(1), NodeId(2), NodeId(3)]
 

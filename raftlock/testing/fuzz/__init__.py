@@ -1,1 +1,0 @@
-"""The fuzzer of all decoders: `python -m raftlock.testing.fuzz`."""

@@ -1,1 +1,0 @@
-"""The deterministic simulator: `python -m raftlock.testing.sim`."""

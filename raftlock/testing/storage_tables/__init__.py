@@ -1,1 +1,0 @@
-"""Recovery from damaged data directories: `python -m raftlock.testing.storage_tables`."""

@@ -1,0 +1,1 @@
+"""The fuzzer of all decoders: `python -m tests.verification.fuzz`."""

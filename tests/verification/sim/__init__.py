@@ -1,0 +1,1 @@
+"""The deterministic simulator: `python -m tests.verification.sim`."""

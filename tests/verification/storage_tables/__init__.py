@@ -1,0 +1,1 @@
+"""Recovery from damaged data directories: `python -m tests.verification.storage_tables`."""
