@@ -42,10 +42,10 @@ def _rows() -> Iterator[list[str]]:
         rate = _turnover(run, "operations_per_second")
         yield _row(f"Pipelined, with {size} locks held", [rate], " ops/s", run, "turnover")
 
-    run = read_result("interfaces")
-    rows = {row["name"]: row for row in run["results"]["rows"]}
+    runs = map(read_result, ("interfaces", "handover"))
+    rows = {row["name"]: (row, run) for run in runs for row in run["results"]["rows"]}
     for name, label, unit in INTERFACES:
-        row = rows[name]
+        row, run = rows[name]
         ours, *others = row["sides"]
         sides = [ours, *(side for side in others if "etcd" in side)]
         values = [row["sides"][side][row["figure"]] for side in sides]

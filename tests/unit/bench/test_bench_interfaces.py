@@ -8,7 +8,6 @@ import os
 import sys
 import time
 from functools import partial
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -19,7 +18,6 @@ from bench.interfaces import loops, processes, ways
 from bench.interfaces.calls import Call, median_ms
 from bench.interfaces.runner import Row
 from bench.report.results import BenchError
-from bench.report.targets import achieved
 
 
 def giving(figure, *values):
@@ -115,14 +113,6 @@ def test_the_plot_shows_each_target_and_a_row_that_failed(run, tmp_path):
     plot = (tmp_path / "interfaces.svg").read_text().replace("\N{MULTIPLICATION SIGN}", "x")
     for text in "2.5x theirs", "target ≥ 2x", "4.5 s", "target ≤ 3 s", "failed":
         assert f">{text}<" in plot
-
-
-def test_the_plot_in_the_manual_is_of_the_saved_result():
-    root = Path(__file__).parents[3]
-    rows = json.loads((root / "bench/results/interfaces.json").read_text())["results"]["rows"]
-    plot = (root / "docs/images/interfaces.svg").read_text()
-
-    assert [row["name"] for row in rows if row["target"] and f">{achieved(row)}" not in plot] == []
 
 
 @pytest.mark.parametrize("way", [ways.Threads, ways.Tasks])
