@@ -9,7 +9,8 @@ from raftlock.audit import AuditLog, CutRule, Recorded, RetentionPolicy, encode_
 from raftlock.audit.segments.format import HEADER_SIZE, parse_name
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.verify import Report, verify
-from raftlock.locks import VERSIONS, LockTable
+from raftlock.locks import LockTable
+from raftlock.locks.versions import SHORT_WAITS_SINCE
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.own import pack_own
@@ -26,7 +27,8 @@ RULE = CutRule(block_size=700, segment_size=3_000, span_us=150_000)
 def records(seed: int = 1, length: int = 300) -> list[Recorded]:
     """Return a random log's entries with their results."""
     table = LockTable()
-    table.set_version(max(VERSIONS))
+    # All its waits are short, and would otherwise leave no offers.
+    table.set_version(SHORT_WAITS_SINCE - 1)
     found: list[Recorded] = []
     for index, stamp_us, wall_us, groups in random_log(seed, length, sizes=False):
         applied = table.apply(index, stamp_us, wall_us, groups)

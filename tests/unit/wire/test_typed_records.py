@@ -92,6 +92,7 @@ ITEMS: list[tuple[type[answers.LeaseAnswer], str]] = [
 ]
 EVENTS: list[tuple[type[answers.Record], Event]] = [
     (answers.OfferedEvent, Event.OFFERED),
+    (answers.GrantedEvent, Event.OFFERED),
     (answers.TimeoutEvent, Event.TIMEOUT),
     (answers.LockEvent, Event.LOST),
     (answers.LockEvent, Event.CUT),
