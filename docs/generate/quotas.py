@@ -10,7 +10,7 @@ def _overload() -> str:
     run = read_result("overload")
     options, steps = run["options"], run["results"]["steps"]
     peak = steps[-1]
-    return SHORT * (options["peak_seconds"] < PEAK_S) + (
+    return SHORT * bool(options["peak_seconds"] < PEAK_S) + (
         f"In `python -m bench overload`, on {machine(run)}, a steady tenant offers a fifth of the capacity on "
         f"{options['steady_connections']:,} connections, and another floods the cluster on {options['flood_connections']:,}. "
         f"Neither has a quota. At {peak['load']:g} times the capacity, the steady tenant's p99 was {figure(peak['steady']['p99_ms'])} ms "
@@ -23,7 +23,7 @@ def _cost() -> str:
     run = read_result("secured")
     figures = run["results"]["figures"]
     pipelined, single = figures["pipelined"], figures["closed_1"]
-    return SHORT * (run["options"]["rounds"] < ROUNDS) + (
+    return SHORT * bool(run["options"]["rounds"] < ROUNDS) + (
         f"With TLS on every port, an API key and all five quotas, a cluster has {pipelined['ratio']:.2f} times its usual pipelined throughput "
         f"(95% interval: {pipelined['low']:.2f} to {pipelined['high']:.2f}), and {single['ratio']:.2f} times on one connection. "
         f"These are paired runs of `python -m bench secured`, on {machine(run)}."
