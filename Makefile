@@ -54,7 +54,7 @@ PACKAGES := tests/packages
 # More workers than cores, because many tests wait for real processes.
 PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES)
 
-test: $(STAMP) ## Run the quick tests (four to seven minutes on two cores)
+test: $(STAMP) ## Run the quick tests (five to twelve minutes on two cores)
 	@$(PYTEST) -m 'not slow'
 
 test-slow: $(STAMP) ## Run the slow tests, and the property tests at full size
