@@ -77,7 +77,13 @@ def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = Non
 
 def access_key() -> str | KeyFile | None:
     """Return the key file that the flag names, or else the key in the variable. Raise UsageError."""
+    # A command may open several clients, and a pipe can be read only once.
+    context = click.get_current_context(silent=True)
+    read = {} if context is None else context.meta
     try:
-        return environment.access_key(given())
+        if __name__ not in read:
+            read[__name__] = environment.access_key(given())
+        key: str | KeyFile | None = read[__name__]
+        return key
     except ValueError as error:
         raise click.UsageError(str(error)) from error
