@@ -6,7 +6,6 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from raftlock.client.errors import Forcing
-from raftlock.client.frozen import builder
 from raftlock.client.locking.terms import Claim, claim_of
 from raftlock_wire.messages import GrantState
 
@@ -114,9 +113,6 @@ def lock_details(description: Description) -> LockDetails | None:
     )
 
 
-_build_info = builder(LockInfo)
-_STATES = {state.value: state for state in GrantState}
-"""A lookup is much faster than calling the enum."""
 _CLAIM_INFO_COUNT = 19
 
 
@@ -132,10 +128,11 @@ def lock_info(info: tuple[Any, ...], *, exclusive: bool = False) -> LockInfo:
     ttl = ttl_ms / 1_000 if ttl_ms else None
     expires_in = None if expires_ms is None else expires_ms / 1_000
     claim = claim_of(resource, weight, limit) if has_claim or exclusive else None
-    return _build_info(
-        resource, _STATES[state] if state in _STATES else GrantState(state), token, rev, owner,
-        session, ttl, since_us / 1e6, principal, address, metadata or {}, waiters, expires_in,
-        claim, names, offer,
+    return LockInfo(
+        resource=resource, state=GrantState(state), token=token, rev=rev, owner=owner,
+        session=session, ttl=ttl, since=since_us / 1e6, principal=principal, address=address,
+        metadata=metadata or {}, waiters=waiters, expires_in=expires_in, claim=claim, names=names,
+        offer=offer,
     )  # fmt: skip
 
 

@@ -9,7 +9,6 @@ from typing import Any, Literal, NamedTuple, TypedDict
 from raftlock.client import arguments
 from raftlock.client.arguments import Seconds
 from raftlock.client.core.handles import Claims
-from raftlock.client.frozen import builder
 from raftlock_wire import limits
 from raftlock_wire.checks import check_claims
 
@@ -56,12 +55,9 @@ class Claim:
         return "exclusive" if self.limit in (None, 1) else "semaphore"
 
 
-_build_claim = builder(Claim)
-
-
 def claim_of(resource: str, weight: int, limit: int) -> Claim:
-    """Decode the protocol's claim, which is known to be valid."""
-    return _build_claim(resource, not limit, limit if limit > 1 else None, weight)
+    """Decode the protocol's claim."""
+    return Claim(resource, shared=not limit, limit=limit if limit > 1 else None, weight=weight)
 
 
 type Names = str | Claim | Iterable[str | Claim]

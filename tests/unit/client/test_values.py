@@ -1,4 +1,4 @@
-"""Decoded results are ordinary frozen dataclasses, although their constructor is bypassed."""
+"""Decoded results are frozen, comparable and can be pickled."""
 
 import pickle
 from dataclasses import FrozenInstanceError
