@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from raftlock.cli.commands.locks.inspect import stale_option
-from raftlock.cli.commands.locks.lock_json import json_line, to_json, utc
+from raftlock.cli.commands.locks.lock_json import to_json, utc
 from raftlock.cli.commands.locks.lock_views import Table, table
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
@@ -168,10 +168,9 @@ async def _print_json(pages: AsyncIterator[list[LockInfo]]) -> None:
     count = 0
     try:
         async for page in pages:
-            now = time.time()
             for some in batched(page, LINES_PER_WRITE, strict=False):
-                text = "".join([json_line(info, now) for info in some])
-                click.echo(text, nl=False, color=True)  # no colours to search for and strip
+                text = "\n".join([json.dumps(to_json(info)) for info in some])
+                click.echo(text, color=True)  # no colours to search for and strip
             count += len(page)
     except RaftlockError:
         if count:
