@@ -199,8 +199,8 @@ class Raft:
         election.tick(state, now_us)
         if state.memberships and replication.left_cluster(state):
             transfer.leave(state, now_us)
-        if state.gave_way and self.own_term_committed:
-            transfer.give_way(state, now_us)
+        if state.deferred_campaign and self.own_term_committed:
+            transfer.yield_leadership(state, now_us)
         if state.transfer_to != NO_NODE:
             transfer.advance(state, now_us)
         return was_due
@@ -245,6 +245,10 @@ class Raft:
     def transfer_target(self) -> NodeId:
         """Return the best successor, or NO_NODE."""
         return transfer.best_target(self._state, self._now_us)
+
+    def live_peers(self) -> list[NodeId]:
+        """Return the members that have not been silent for an election timeout of this leadership."""
+        return list(transfer.live_peers(self._state, self._now_us))
 
     def change_membership(self, new: Membership, *, stamp_us: int, wall_us: int) -> Index:
         """Propose a membership that differs by one member (thesis 4.1). Raise MembershipBusy or NotLeader."""

@@ -17,16 +17,16 @@ def tick(state: RaftState, now_us: int) -> None:
         if not has_quorum_contact(state, now_us):
             state.become_follower(state.current_term, NO_NODE, now_us)
     elif now_us >= state.election_deadline_us:
-        gives_way = state.leader_id != NO_NODE and would_serve_late(state)
-        state.gave_way |= gives_way
+        defers = state.leader_id != NO_NODE and would_serve_late(state)
+        state.deferred_campaign |= defers
         state.reset_election_timer(now_us)
-        if gives_way and state.leader_heard_us is None:
+        if defers and state.leader_heard_us is None:
             # The other nodes have lost their connections too, and campaign at once. Wait only
             # briefly, since they may be just as far behind.
             state.election_deadline_us = now_us + _head_start_us(state)
         state.leader_id = NO_NODE
         state.leader_heard_us = None
-        if state.is_voter and not gives_way:
+        if state.is_voter and not defers:
             campaign(state, now_us, pre_vote=True)
 
 
@@ -156,11 +156,11 @@ def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: boo
         after_rival_us = now_us + _head_start_us(state)
         state.election_deadline_us = max(state.election_deadline_us, after_rival_us)
     elif state.role is Role.FOLLOWER:
-        gives_way = state.gave_way or state.leader_id != NO_NODE
-        if gives_way and would_serve_late(state):
+        defers = state.deferred_campaign or state.leader_id != NO_NODE
+        if defers and would_serve_late(state):
             # This node held back, but the rival lacks entries and cannot win. Get elected,
-            # replicate them, then transfer leadership (`transfer.give_way`).
-            state.gave_way = True
+            # replicate them, then transfer leadership (`transfer.yield_leadership`).
+            state.deferred_campaign = True
             state.reset_election_timer(now_us)
             campaign(state, now_us, pre_vote=True)
 

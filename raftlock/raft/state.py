@@ -173,7 +173,7 @@ class RaftState:
         self.election_deadline_us = 0
         self.turned_down: tuple[NodeId, RequestVote] | None = None
         """The last pre-vote that was refused in favour of the current leader, and its sender."""
-        self.gave_way = False
+        self.deferred_campaign = False
         """Whether it let others campaign first because of its apply backlog, and has not led since.
         """
         self.heartbeat_due_us = 0

@@ -46,14 +46,14 @@ def leave(state: RaftState, now_us: int) -> None:
         state.become_follower(state.current_term, NO_NODE, now_us)
 
 
-def give_way(state: RaftState, now_us: int) -> None:
+def yield_leadership(state: RaftState, now_us: int) -> None:
     """Transfer leadership away from a node with a long apply backlog, once a quorum has its log.
 
     If a leader dies between its sends to two followers, the one with the longer log must win,
     however much it has left to apply. The target must be ahead by more than an election costs, or
     two slow nodes would pass leadership back and forth.
     """
-    state.gave_way = False
+    state.deferred_campaign = False
     target = best_target(state, now_us)
     if target == NO_NODE:
         return
@@ -74,8 +74,9 @@ def best_target(state: RaftState, now_us: int) -> NodeId:
     The applied index matters because a restarted node has its whole log at once, but takes seconds
     to rebuild its table.
     """
-    fresh = [(p.applied_index, p.match_index, -peer) for peer, p in _fresh(state, now_us)]
-    return NodeId(-max(fresh)[2]) if fresh else NO_NODE
+    live = live_peers(state, now_us).items()
+    able = [(p.applied_index, p.match_index, -peer) for peer, p in live if peer in state.voters]
+    return NodeId(-max(able)[2]) if able else NO_NODE
 
 
 def disk_lags(state: RaftState) -> bool:
@@ -83,10 +84,7 @@ def disk_lags(state: RaftState) -> bool:
     return state.durable_index < state.commit_index == state.log.last_index
 
 
-def _fresh(state: RaftState, now_us: int) -> list[tuple[NodeId, Progress]]:
-    since = now_us - state.config.election_min_us
-    return [
-        (peer, progress)
-        for peer, progress in state.progress.items()
-        if peer in state.voters and progress.heard_us >= since
-    ]
+def live_peers(state: RaftState, now_us: int) -> dict[NodeId, Progress]:
+    """Return the peers that have not been silent for an election timeout of this leadership."""
+    since_us = now_us - state.config.election_min_us
+    return {peer: p for peer, p in state.progress.items() if p.heard_us >= since_us}

@@ -44,7 +44,7 @@ class Confirmation:
             self.give(f"node {peer}, of an older release")
 
     def _understands(self, peer: NodeId) -> bool:
-        return self._versions.last_said(peer) >= peer_messages.CONFIRMED_SINCE
+        return self._versions.last_announced(peer) >= peer_messages.CONFIRMED_SINCE
 
     def _tell(self, peer: NodeId) -> None:
         if self._understands(peer):

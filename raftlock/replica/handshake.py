@@ -80,7 +80,7 @@ class HelloAnswer(NamedTuple):
     removed: bool = False
     """Whether a committed membership change has removed the caller."""
     etcd_address: str = ""
-    """Where the callee's etcd gateway is. Builds without the key space would reject it, and are not told."""
+    """Where the callee's etcd gateway is."""
 
 
 class BootstrapTell(NamedTuple):
@@ -275,7 +275,7 @@ _TRAILING_DEFAULTS: dict[type[Any], tuple[Any, ...]] = {
     **dict.fromkeys(_FOUNDING, (AUDIT_FULL_UNSTATED, 1)),
     HelloAnswer: ("",),
 }
-"""Trailing fields with these values are omitted, because older builds do not understand them."""
+"""Trailing fields with these values are omitted."""
 _CODES = {shape: code for code, (shape, _) in _SHAPES.items()}
 
 

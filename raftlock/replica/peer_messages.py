@@ -8,7 +8,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 
 from msgspec import Meta, MsgspecError
 from msgspec.msgpack import Decoder
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from raftlock.raft import (
     AppendEntries,
@@ -42,8 +42,7 @@ APPEND_ENTRIES = 3
 APPEND_ENTRIES_RESULT = 4
 """[4, term, success, match_index, conflict_term, index, round]
 
-`index` is applied_index on success and conflict_index otherwise. Sharing the field keeps rolling
-upgrades working: on success, builds without applied_index send 0 and ignore it.
+`index` is applied_index on success and conflict_index otherwise.
 """
 INSTALL_SNAPSHOT = 5
 INSTALL_SNAPSHOT_RESULT = 6
@@ -62,22 +61,16 @@ REFUSALS = 19
 MEMORY = 20
 """[20, [bytes]]: the sender's memory limit, sent after each hello"""
 WATCHES_KEYS = 21
-"""[21, []]: the sender has watches of keys. Only builds that have the key space understand it."""
-STANDING = 22
-"""[17, [[0, [0, [0, 22, *Standing]]]]]: how the sender stands on leadership transfers
+"""[21, []]: the sender has watches of keys."""
+TRANSFER_STATE = 22
+"""[17, [[0, [0, [0, 22, *TransferState]]]]]: the sender's part in leadership transfers
 
-It travels as an event for connection 0, which never exists. Older builds drop that, whereas they
-would close the link on a code of its own.
+It travels as an event for connection 0, which never exists.
 """
 CONFIRMED = 23
 """[23, []]: the sender knows that its shard has not been replaced"""
 CONFIRMED_SINCE = 11
 """Builds that support this state machine version understand CONFIRMED."""
-EXTENDED_SINCE = 7
-"""Builds that support this state machine version understand PROBE, LOG_LOST and MEMORY.
-
-Older builds would close the link.
-"""
 AUDIT_NEEDS = 24
 """[24, [node_id, ...]]: the members that may have audit records that the sender lacks"""
 AUDIT_NEEDS_SINCE = 11
@@ -89,7 +82,7 @@ type Refused = tuple[int, str, str, str, int]
 """(status, reason, principal, address, count)"""
 
 
-class Standing(NamedTuple):
+class TransferState(NamedTuple):
     """What a member says about leadership transfers."""
 
     preference: int = LEADER_PREFERENCES.index("neutral")
@@ -97,7 +90,7 @@ class Standing(NamedTuple):
     """Whether it could serve as the leader."""
     pause: int = 0
     """From a leader: the pause during which all nodes should hold new requests, or 0."""
-    quiet_in: int = 0
+    drained_pause: int = 0
     """From a follower: the leader's pause, once all forwarded requests are answered."""
     chosen_term: int = 0
     """The term whose leader an administrator has chosen through this member, or 0."""
@@ -163,15 +156,6 @@ def encode(message: Message) -> bytes:
     return pack_own((_CODES[type(message)], *astuple(message)))
 
 
-def understood(message: Message, version_max: int) -> Message | None:
-    """Downgrade a message for a peer that supports up to `version_max`. Return None to drop it."""
-    if version_max >= EXTENDED_SINCE:
-        return message
-    if isinstance(message, AppendEntries) and message.prev_log_wall_us is not None:
-        return replace(message, prev_log_wall_us=None)
-    return None if isinstance(message, LogLost) else message
-
-
 def encode_forward(frames: list[tuple[int, str, str, bytes]]) -> bytes:
     """Encode client frames that a follower forwards to the leader."""
     return pack_own((FORWARD, frames))
@@ -212,9 +196,9 @@ def encode_confirmed() -> bytes:
     return pack_own((CONFIRMED, ()))
 
 
-def encode_standing(standing: Standing) -> bytes:
-    """Encode this node's standing."""
-    return encode_forward_result([(0, pack_own((0, (0, STANDING, *standing))))])
+def encode_transfer_state(state: TransferState) -> bytes:
+    """Encode this node's transfer state."""
+    return encode_forward_result([(0, pack_own((0, (0, TRANSFER_STATE, *state))))])
 
 
 def decode(payload: bytes) -> Message | Forwarded:
@@ -233,8 +217,8 @@ def decode(payload: bytes) -> Message | Forwarded:
     if code == FORWARD_RESULT:
         results = tuple([(conn_id, _messages(frame)) for conn_id, frame in fields[0]])
         match results:
-            case [(0, [(0, kind_code, *values)])] if kind_code == STANDING:
-                return (STANDING, _standing(values))
+            case [(0, [(0, kind_code, *values)])] if kind_code == TRANSFER_STATE:
+                return (TRANSFER_STATE, _transfer_state(values))
         return (code, results)
     if code not in _KINDS:
         return (code, fields[0])
@@ -246,12 +230,12 @@ def decode(payload: bytes) -> Message | Forwarded:
     return kind(**named)
 
 
-def _standing(values: list[Any]) -> Standing:
+def _transfer_state(values: list[Any]) -> TransferState:
     """Ignore the fields that a newer build appends."""
-    known = values[: len(Standing._fields)]
-    if list(map(type, known)) != list(map(type, Standing())):
-        raise BadFrame("a standing has invalid fields")
-    return Standing(*known)
+    known = values[: len(TransferState._fields)]
+    if list(map(type, known)) != list(map(type, TransferState())):
+        raise BadFrame("a transfer state has invalid fields")
+    return TransferState(*known)
 
 
 def _messages(payload: bytes) -> tuple[Any, ...]:

@@ -24,7 +24,7 @@ class Removal:
             self._reported_by.discard(peer)
             return
         if not self._reported_by and not self.known:
-            self._effects.notice("removed", says=peer)
+            self._effects.notice("removed", reported_by=peer)
         self._reported_by.add(peer)
 
     def turn(self) -> None:

@@ -41,12 +41,12 @@ from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.due_commands import has_sweeps
-from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leader.slow_disk import DiskGuard
 from raftlock.replica.leader.table_limit import TableLimit
+from raftlock.replica.leader.transfers import Transfers
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.maintenance import Maintenance
@@ -127,7 +127,7 @@ class Replica:
             effects=self._effects,
         )
         self.status = ReplicaStatus(self)
-        self.handover = Handover(
+        self.transfers = Transfers(
             config=config,
             raft=raft,
             leadership=self.leadership,
@@ -145,7 +145,7 @@ class Replica:
         )
         self.members = Members(
             audit_copies=self.audit_copies,
-            handover=self.handover,
+            transfers=self.transfers,
             confirmation=self.confirmation,
             node_id=config.node_id,
             incarnation=config.incarnation,
@@ -181,9 +181,7 @@ class Replica:
             outbox=self.outbox,
             counters=counters,
         )
-        self._prompt_commits = PromptCommits(
-            raft=raft, versions=self.versions, effects=self._effects
-        )
+        self._prompt_commits = PromptCommits(raft=raft, effects=self._effects)
         self.watches = Watches(
             config=config,
             journal=journal,
@@ -277,7 +275,7 @@ class Replica:
                 self.refusals,
                 self.applier,
                 self._stalls,
-                self.handover,
+                self.transfers,
                 self.watches,
                 self.key_watches,
             ),
@@ -351,10 +349,10 @@ class Replica:
 
     def link_made(self, peer: NodeId, version_max: int) -> None:
         """Register a new peer link, and the newest state machine version that the peer supports."""
-        self.versions.said(peer, version_max)
+        self.versions.announced(peer, version_max)
         self._link_made = True
         self.confirmation.link_made(peer)
-        if self.config.memory_size and version_max >= peer_messages.EXTENDED_SINCE:
+        if self.config.memory_size:
             self.log_writer.send(
                 PeerFrame(peer, peer_messages.encode_memory(self.config.memory_size)), 0
             )
@@ -485,7 +483,7 @@ class Replica:
         if leads:
             self.leadership.begin_turn(applier.table, stamp_us)
             self.leadership.backups.begin_turn(stamp_us, wall_us)
-        paused = self.admission.leaderless.paused = self.handover.pauses
+        paused = self.admission.leaderless.paused = self.transfers.pauses
         self.admission.turn(stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
         is_tick = now_us >= self.ticks.due_us or paused
@@ -531,7 +529,7 @@ class Replica:
 
     def _handled_until_us(self, stamp_us: int) -> int:
         """Return the time up to which leases may expire. During a pause, any node may hold a renewal (L3)."""
-        return min(self.admission.handled_until_us(stamp_us), self.handover.began_us or stamp_us)
+        return min(self.admission.handled_until_us(stamp_us), self.transfers.began_us or stamp_us)
 
     def _serve_key_watches(self, now_us: int) -> None:
         self.key_watches.turn(now_us)
@@ -556,7 +554,7 @@ class Replica:
                 if peer == self.raft.leader_id:
                     self.applier.leader_lost(now_us)
                 self.admission.peer_lost(peer)
-                self.handover.standings.forget(peer)
+                self.transfers.states.forget(peer)
                 self.audit_copies.reported.pop(peer, None)
                 self.raft.link_lost(peer, now_us)
             elif isinstance(message, tuple):
@@ -564,8 +562,8 @@ class Replica:
                     (self._memory_sizes[peer],) = message[1]
                 elif message[0] == peer_messages.AUDIT_NEEDS:
                     self.audit_copies.reported[peer] = message[1]
-                elif isinstance(message[1], peer_messages.Standing):
-                    self.handover.standings.received(peer, message[1], now_us)
+                elif isinstance(message[1], peer_messages.TransferState):
+                    self.transfers.states.received(peer, message[1], now_us)
                 elif message[0] == peer_messages.WATCHES_KEYS:
                     self._prompt_commits.asked(peer, now_us)
                 elif message[0] == peer_messages.CONFIRMED:
@@ -668,10 +666,7 @@ class Replica:
             self.log_writer.write(ready.write, now_us)
         encoded: Message | None = None
         payload = b""
-        for to, whole, after_write in ready.messages:
-            message = peer_messages.understood(whole, self.versions.last_said(to))
-            if message is None:
-                continue
+        for to, message, after_write in ready.messages:
             if message is not encoded:
                 encoded, payload = message, peer_messages.encode(message)
             self.log_writer.send(PeerFrame(to, payload), after_write)
@@ -695,7 +690,7 @@ class Replica:
         self.log_writer.seal(now_us)
         self._commit_notes.tick(now_us)
         self._report_rollbacks()
-        self.handover.tick(now_us)
+        self.transfers.tick(now_us)
         self._maintenance.turn(now_us)
         self.admission.tick(now_us)
         self.audit_copies.tick(now_us)

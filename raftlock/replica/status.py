@@ -11,9 +11,9 @@ from raftlock.replica.apply import Applier
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.log_writer import LogWriter
-from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
+from raftlock.replica.leader.transfers import Transfers
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.removal import Removal
 from raftlock_wire.ids import NO_NODE, NodeId
@@ -30,7 +30,7 @@ class ReplicaView(Protocol):
     clock: LeaseClock
     admission: Admission
     leadership: Leadership
-    handover: Handover
+    transfers: Transfers
     proposer: Proposer
     log_writer: LogWriter
     applier: Applier
@@ -68,7 +68,7 @@ class ReplicaStatus:
         preference = config.leader_preference
         optional: dict[str, int | str] = {
             "full": self._full(),
-            "draining": replica.handover.draining,
+            "draining": replica.transfers.draining,
             "leader_preference": "" if preference == "neutral" else preference,
             "unconfirmed": replica.is_unconfirmed,
             "refuses_ms": table.refuses_ms,

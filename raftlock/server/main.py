@@ -26,7 +26,7 @@ log = logging.getLogger("raftlock")
 
 SWITCH_INTERVAL_S = 0.0005
 """How long a long turn can keep the GIL from the disk thread (default: 5 ms). For short turns see
-`DiskThread.give_way`.
+`DiskThread.yield_gil`.
 """
 
 

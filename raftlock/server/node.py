@@ -225,7 +225,7 @@ class Node:
         self.draining = True
         try:
             if self._replica is not None:
-                self._replica.handover.draining = True
+                self._replica.transfers.draining = True
                 await asyncio.sleep(after_ms / 1_000)
                 await shutdown.drain(self._replica, self._stop_gateways, self.wake)
         finally:
@@ -298,7 +298,7 @@ class Node:
         if effects.wake_us <= ended_us:
             assert self._disk is not None
             # Deferred, so that this turn's frames are sent first.
-            self._loop.call_soon(self._disk.give_way)
+            self._loop.call_soon(self._disk.yield_gil)
             self.wake()
         else:
             self._timer.set(effects.wake_us, ended_us)

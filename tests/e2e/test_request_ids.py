@@ -54,8 +54,8 @@ def test_a_callers_id_leads_to_the_leaders_log(talkative: Cluster) -> None:
     with urllib.request.urlopen(request, timeout=60) as response:
         returned = response.headers["X-Request-Id"]
     taken = logged(talkative, follower, "http_request", request_id="order-7")
-    sent_on = logged(talkative, follower, "request", conn=taken["conn"], goes=f"node-{leader}")
-    let_in = logged(talkative, leader, "request", conn=taken["conn"], goes="log")
+    forwarded = logged(talkative, follower, "request", conn=taken["conn"], to=f"node-{leader}")
+    admitted = logged(talkative, leader, "request", conn=taken["conn"], to="log")
 
     assert (returned, taken["code"], taken["method"]) == ("order-7", "200", "POST")
-    assert (sent_on["came"], let_in["came"]) == ("client", f"node-{follower}")
+    assert (forwarded["from"], admitted["from"]) == ("client", f"node-{follower}")

@@ -18,4 +18,4 @@ def trace_notice(
     ids = ",".join(str(message.id) for message in messages[:TRACED_MAX])
     source = "client" if origin.local else f"node-{origin.node}"
     target = "log" if serving else f"node-{leader_id or 'none'}"
-    return Notice("request", {"conn": origin.conn_id, "ids": ids, "came": source, "goes": target})
+    return Notice("request", {"conn": origin.conn_id, "ids": ids, "from": source, "to": target})

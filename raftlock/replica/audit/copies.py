@@ -68,7 +68,7 @@ class AuditCopies:
             self._effects.peer_frames.append(frame)
 
     def _reports(self, member: NodeId) -> bool:
-        return self._versions.last_said(member) >= peer_messages.AUDIT_NEEDS_SINCE
+        return self._versions.last_announced(member) >= peer_messages.AUDIT_NEEDS_SINCE
 
     def objection(self, leaving: NodeId, views: dict[NodeId, PeerView]) -> str:
         """Return why the leader must not remove a member yet, or "". One that is down can hand nothing over."""

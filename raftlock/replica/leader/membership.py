@@ -12,10 +12,10 @@ from raftlock.replica.audit.copies import AuditCopies
 from raftlock.replica.confirmation import Confirmation
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
-from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.read_index import Read
 from raftlock.replica.leader.successors import Refusal, objection
+from raftlock.replica.leader.transfers import Transfers
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,
@@ -182,7 +182,7 @@ class Members:
         is_only_peer: bool,
         raft: Raft,
         leadership: Leadership,
-        handover: Handover,
+        transfers: Transfers,
         confirmation: Confirmation,
         audit_copies: AuditCopies,
         effects: Effects,
@@ -194,7 +194,7 @@ class Members:
         self._is_only_peer = is_only_peer
         self._raft = raft
         self._leadership = leadership
-        self._handover = handover
+        self._transfers = transfers
         self._confirmation = confirmation
         self._audit_copies = audit_copies
         self._effects = effects
@@ -294,15 +294,15 @@ class Members:
         self, read: Read, request: TransferLeader, *, stamp_us: int, wall_us: int
     ) -> Answer:
         """Start a leadership transfer, or refuse it. The answer does not wait for its outcome."""
-        raft, handover = self._raft, self._handover
-        if raft.role is not Role.LEADER or raft.transferring or handover.in_progress:
+        raft, transfers = self._raft, self._transfers
+        if raft.role is not Role.LEADER or raft.transferring or transfers.in_progress:
             return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
         target = NodeId(request.node_id)
         # A repeated request must not move leadership a second time.
         if target == self._node_id or (not target and request.leader_id != self._node_id):
             return Successor(id=request.id, node_id=self._node_id)
-        target = target or handover.successor()
-        refusal = objection(raft, handover.standings, target) if target else _NO_SUCCESSOR
+        target = target or transfers.successor()
+        refusal = objection(raft, transfers.states, target) if target else _NO_SUCCESSOR
         request = replace(request, node_id=target or self._node_id)
         if refusal is not None:
             why = f"{refusal.cause}: {refusal.why}"
@@ -312,7 +312,7 @@ class Members:
         data = alone(_record(read, request, Status.OK, ""))
         wall_us = max(wall_us, raft.last_wall_us)
         raft.propose(EntryKind.BATCH, data, stamp_us=stamp_us, wall_us=wall_us)
-        handover.begin(target, "requested")
+        transfers.begin(target, "requested")
         return Successor(id=request.id, node_id=target)
 
     def _confirm(self, table: LockTable, read: Read, request: ConfirmShard) -> Answer:

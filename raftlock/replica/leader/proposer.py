@@ -73,7 +73,11 @@ class Proposer:
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Start a round if one is wanted, and propose the pending batch, or a stamp that is due."""
         leadership = self._leadership
-        if leadership.serving and leadership.reads.wants_round and self._round_pays(stamp_us):
+        if (
+            leadership.serving
+            and leadership.reads.wants_round
+            and self._should_start_round(stamp_us)
+        ):
             self._begin_round(stamp_us)
         if not self.allowed:
             return
@@ -95,7 +99,7 @@ class Proposer:
         """Return whether this node leads, and keep-alives would get no round of their own now."""
         return stamp_us < self._own_round_us
 
-    def _round_pays(self, stamp_us: int) -> bool:
+    def _should_start_round(self, stamp_us: int) -> bool:
         """Return whether a caller waits for a round, an entry would carry it, or there was none for a while."""
         leadership = self._leadership
         is_carried = bool(leadership.batcher) and self.allowed

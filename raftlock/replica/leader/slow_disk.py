@@ -12,11 +12,11 @@ from raftlock.replica.effects import Effects
 from raftlock.replica.leader.proposer import Proposer
 from raftlock_wire.ids import NO_NODE
 
-HAND_OVER_EVERY_US = 60_000_000
+TRANSFER_EVERY_US = 60_000_000
 """The least time between transfers for a full disk, since every disk may be full."""
 
 
-def hand_over(raft: Raft, now_us: int) -> bool:
+def start_transfer(raft: Raft, now_us: int) -> bool:
     """Start a transfer to the member that could serve soonest. Return False if there is none."""
     target = raft.transfer_target()
     if raft.role is not Role.LEADER or target == NO_NODE:
@@ -42,7 +42,7 @@ class DiskGuard:
         self._proposer = proposer
         self._effects = effects
         self._stuck_us = stuck_us
-        self._handed_over_us: int | None = None
+        self._transferred_us: int | None = None
         self._counted_from_us = 0
         """The start of the current write, moved forward by this node's own stalls since."""
         self._lags_since_us: int | None = None
@@ -57,7 +57,7 @@ class DiskGuard:
             self._lags_since_us += missed_us
 
     def turn(self, now_us: int) -> None:
-        """Try a full disk again, and hand leadership over if another node can do better."""
+        """Try a full disk again, and transfer leadership if another node can do better."""
         raft, log_writer = self._raft, self._log_writer
         if log_writer.since_us is None or raft.role is not Role.LEADER or not raft.disk_lags:
             self._lags_since_us = None
@@ -70,7 +70,7 @@ class DiskGuard:
 
     def _left_behind(self, since_us: int, now_us: int) -> None:
         if self._proposer.on_trial:
-            self._hand_over("disk_slow", now_us)
+            self._start_transfer("disk_slow", now_us)
         elif now_us - max(since_us, self._counted_from_us) > self._stuck_us:
             self._proposer.want_trial()
 
@@ -78,10 +78,10 @@ class DiskGuard:
         self._log_writer.try_room(now_us)
         if self._raft.role is not Role.LEADER or self._raft.transferring:
             return
-        if self._handed_over_us is None or now_us - self._handed_over_us >= HAND_OVER_EVERY_US:
-            self._handed_over_us = now_us
-            self._hand_over("disk_full", now_us)
+        if self._transferred_us is None or now_us - self._transferred_us >= TRANSFER_EVERY_US:
+            self._transferred_us = now_us
+            self._start_transfer("disk_full", now_us)
 
-    def _hand_over(self, why: str, now_us: int) -> None:
-        if hand_over(self._raft, now_us):
+    def _start_transfer(self, why: str, now_us: int) -> None:
+        if start_transfer(self._raft, now_us):
             self._effects.notice("handing_over", why=why)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftlock.raft import PeerView, Raft
 from raftlock.raft.election import LATE_ENTRIES
-from raftlock.replica.leader.standings import Standings
+from raftlock.replica.leader.transfer_states import TransferStates
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
@@ -27,7 +27,7 @@ class Refusal(NamedTuple):
     why: str
 
 
-def objection(raft: Raft, standings: Standings, node_id: NodeId) -> Refusal | None:
+def objection(raft: Raft, states: TransferStates, node_id: NodeId) -> Refusal | None:
     """Return why another node cannot take over from this leader now, or None if it can."""
     member = raft.membership.get(node_id)
     if member is None:
@@ -44,18 +44,18 @@ def objection(raft: Raft, standings: Standings, node_id: NodeId) -> Refusal | No
         return Refusal(
             "behind", f"node {node_id} is {lag} entries behind: wait until it catches up"
         )
-    if not standings.of(node_id).available:
+    if not states.of(node_id).available:
         why = f"node {node_id} is stopping, is out of disk space, or cannot reach a quorum"
         return Refusal("unavailable", why)
     return None
 
 
-def best(raft: Raft, standings: Standings, views: Iterable[PeerView]) -> NodeId:
+def best(raft: Raft, states: TransferStates, views: Iterable[PeerView]) -> NodeId:
     """Return the most preferred of these peers that can take over, or NO_NODE."""
     able = [
-        (standings.of(view.node_id).preference, view.applied_index, -view.node_id)
+        (states.of(view.node_id).preference, view.applied_index, -view.node_id)
         for view in views
-        if objection(raft, standings, view.node_id) is None
+        if objection(raft, states, view.node_id) is None
     ]
     return NodeId(-max(able)[2]) if able else NO_NODE
 
@@ -67,9 +67,9 @@ class Preference:
     turns what would be a transfer after each recovery into one an hour.
     """
 
-    def __init__(self, raft: Raft, standings: Standings) -> None:
+    def __init__(self, raft: Raft, states: TransferStates) -> None:
         self._raft = raft
-        self._standings = standings
+        self._states = states
         self._steady_since_us: dict[NodeId, int] = {}
         self._term = 0
         self._backoff_us = 0
@@ -77,25 +77,23 @@ class Preference:
 
     def successor(self, now_us: int) -> NodeId:
         """Return the voter to transfer leadership to now, or NO_NODE. Call it regularly on a leader."""
-        raft, standings = self._raft, self._standings
+        raft, states = self._raft, self._states
         since_us = self._steady_since_us if raft.term == self._term else {}
         preferred = [view for view in raft.peer_views() if self._is_preferred(view)]
         since_us = {view.node_id: since_us.get(view.node_id, now_us) for view in preferred}
         self._steady_since_us, self._term = since_us, raft.term
-        was_chosen = any(one.chosen_term == raft.term for one in standings.heard.values())
+        was_chosen = any(one.chosen_term == raft.term for one in states.heard.values())
         if was_chosen or now_us < self._not_before_us:
             return NO_NODE
         steady = [view for view in preferred if now_us - since_us[view.node_id] >= STEADY_US]
-        if successor := best(raft, standings, steady):
+        if successor := best(raft, states, steady):
             self._back_off(now_us)
         return successor
 
     def _is_preferred(self, view: PeerView) -> bool:
-        theirs = self._standings.of(view.node_id)
+        theirs = self._states.of(view.node_id)
         return (
-            view.keeps_up
-            and theirs.available
-            and theirs.preference > self._standings.own.preference
+            view.keeps_up and theirs.available and theirs.preference > self._states.own.preference
         )
 
     def _back_off(self, now_us: int) -> None:

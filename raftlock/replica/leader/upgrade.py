@@ -12,29 +12,29 @@ class MemberVersions:
         """`version_max`: the highest version that this build knows."""
         self.version_max = version_max
         self._node_id = node_id
-        self._said: dict[NodeId, int] = {}
-        self._said_last: dict[NodeId, int] = {}
+        self._announced: dict[NodeId, int] = {}
+        self._last_announced: dict[NodeId, int] = {}
         self.proposed = 0
         """The last version that this leader proposed."""
 
-    def said(self, peer: NodeId, version_max: int) -> None:
+    def announced(self, peer: NodeId, version_max: int) -> None:
         """Record the version that a member announced."""
-        self._said[peer] = self._said_last[peer] = version_max
+        self._announced[peer] = self._last_announced[peer] = version_max
 
-    def last_said(self, peer: NodeId) -> int:
+    def last_announced(self, peer: NodeId) -> int:
         """Return the version in a member's last hello.
 
         Nothing reaches a member that has sent none, so any version will do for it.
         """
-        return self._said_last.get(peer, self.version_max)
+        return self._last_announced.get(peer, self.version_max)
 
     def is_linked(self, peer: NodeId) -> bool:
         """Return whether a member has sent a hello since its last link was lost."""
-        return peer in self._said
+        return peer in self._announced
 
     def lost(self, peer: NodeId) -> None:
         """Forget a member whose link is lost, since it may reconnect with an older build."""
-        self._said.pop(peer, None)
+        self._announced.pop(peer, None)
 
     def begin(self) -> None:
         """Start a leadership: what an earlier one proposed may be lost."""
@@ -47,7 +47,7 @@ class MemberVersions:
             return 0
         for member in members:
             if member != self._node_id:
-                supported = min(supported, self._said.get(member, 0))
+                supported = min(supported, self._announced.get(member, 0))
         if supported <= max(active, self.proposed):
             return 0
         self.proposed = supported

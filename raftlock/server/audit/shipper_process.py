@@ -117,7 +117,7 @@ class ShipperSupervisor(Supervisor):
             self._handle_report(line)
         except (ValueError, LookupError, TypeError) as error:
             why = f"unexpected output from the shipper, {line[:200]!r}: {error!r}"
-            logs.event(log, "ship_failed", level=logging.WARNING, kind="said", why=why)
+            logs.event(log, "ship_failed", level=logging.WARNING, kind="output", why=why)
             return False
         return True
 

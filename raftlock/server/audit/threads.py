@@ -159,7 +159,7 @@ class AuditThreads:
             missing_from=audit.missing_from,
             kept=audit.kept,
             others=others,
-            older=frozenset(p for p in others if versions.last_said(p) < AUDIT_NEEDS_SINCE),
+            older=frozenset(p for p in others if versions.last_announced(p) < AUDIT_NEEDS_SINCE),
             shipped=self._replica.recorder.shipped_spans or (),
         )
 

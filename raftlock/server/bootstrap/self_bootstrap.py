@@ -77,7 +77,6 @@ class SelfBootstrap:
                 self._dialer, address, self._node.certificates.to_members()
             ) as node:
                 identity = await node.ask(None, BootstrapTell)
-                # A member may run a release that does not know the second question.
                 empty = None if identity.cluster_id else await node.ask(PledgeAsk(), PledgeTell)
                 return Report(identity, empty)
         except NoAnswer as error:

@@ -6,7 +6,6 @@ A connection that turns out to be from a member is handed to `Peers`.
 import asyncio
 from typing import Protocol
 
-from raftlock.locks import KEYS_SINCE
 from raftlock.replica import handshake
 from raftlock.server.config.addresses import format_nodes
 from raftlock.server.data_dir import DataDir
@@ -256,8 +255,7 @@ class PeerListener:
             refusal = handshake.Refusal("membership", why) if why else None
         why = "" if refusal is None else refusal.why
         removed = refusal is not None and refusal.reason == handshake.REMOVED
-        knows_etcd = refusal is None and hello.state_machine_version_max >= KEYS_SINCE
-        etcd_address = self._node.config.etcd_address if knows_etcd else ""
+        etcd_address = self._node.config.etcd_address if refusal is None else ""
         answer = handshake.HelloAnswer(
             not why, why, store.incarnation, self._node.version_max, removed, etcd_address
         )

@@ -50,7 +50,7 @@ class DiskThread[JobT]:
         self._submitted += 1
         self._jobs.put(job)
 
-    def give_way(self) -> None:
+    def yield_gil(self) -> None:
         """Sleep briefly if the thread has a job, so that a busy event loop cannot starve it of the GIL.
 
         A thread that waits for the GIL forces a switch only after a whole switch interval, and CPython (`take_gil`) restarts

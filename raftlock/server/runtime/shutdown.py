@@ -17,16 +17,16 @@ async def drain(
     wake: Callable[[], None],
 ) -> None:
     """Transfer leadership and let the requests in flight finish."""
-    handover = replica.handover
-    if handover.leave():
+    transfers = replica.transfers
+    if transfers.leave():
         replica.ticks.hasten()
         wake()
-        await _until(lambda: replica.ready and not handover.in_progress, TRANSFER_TIMEOUT_S)
+        await _until(lambda: replica.ready and not transfers.in_progress, TRANSFER_TIMEOUT_S)
     # Gateways go first, because they send new requests to withdraw their clients' waits.
     await stop_gateways()
     # What clients send from now on never starts, so they can safely send it to another node.
-    handover.closing = True
-    await _until(lambda: handover.is_quiet, IN_FLIGHT_TIMEOUT_S)
+    transfers.closing = True
+    await _until(lambda: transfers.is_drained, IN_FLIGHT_TIMEOUT_S)
 
 
 async def _until(condition: Callable[[], bool], timeout_s: float) -> None:

@@ -125,8 +125,8 @@ def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
     assert peer_messages.decode(peer_messages.encode(message)) == message
 
 
-def test_an_answer_has_the_shape_that_older_builds_take() -> None:
-    """They refuse a frame with a field more, and nodes are upgraded one by one."""
+def test_append_result_keeps_its_released_encoding() -> None:
+    """A peer refuses a frame with another field, and nodes are upgraded one by one."""
     answer = AppendEntriesResult(
         term=Term(2), success=True, match_index=Index(9), round=5, applied_index=Index(7)
     )

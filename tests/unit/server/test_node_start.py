@@ -188,7 +188,7 @@ async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
         return Effects().take(wakes_us.pop(0))
 
     node._replica = Mock(turn=turn, raft=Mock(contradicted_by=NO_NODE), counters=None)
-    node._disk = Mock(give_way=lambda: steps.append("give way"))
+    node._disk = Mock(yield_gil=lambda: steps.append("yield"))
     for part in ("audit_threads", "_peers", "_timer"):
         monkeypatch.setattr(node, part, Mock())
 
@@ -196,5 +196,5 @@ async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
     for _ in range(10):
         await asyncio.sleep(0)
 
-    assert steps == ["turn", "give way", "turn", "give way", "turn"]
+    assert steps == ["turn", "yield", "turn", "yield", "turn"]
     node.store.close()

@@ -193,7 +193,7 @@ class ExpiryChecks:
             return True
         # A new leader arms its timers in slices, which may be tiny in this run.
         arming = replica.leadership.leases.wants_turn
-        transfers = replica.raft.transferring or replica.handover.in_progress
+        transfers = replica.raft.transferring or replica.transfers.in_progress
         return arming or transfers or not replica.log_writer.room
 
     def _backlog_us(self, since_us: int) -> int:

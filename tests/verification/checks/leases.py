@@ -224,7 +224,7 @@ class LeaseChecks:
         table, leases, stamp_us = replica.table, replica.leadership.leases, replica.clock.stamp_us
         # An unproposed batch may contain expiries, so a full or slow disk or a leadership transfer
         # excuses lateness.
-        transfers = replica.raft.transferring or replica.handover.in_progress
+        transfers = replica.raft.transferring or replica.transfers.in_progress
         excused = bool(replica.leadership.batcher) or transfers or leases.wants_turn
         # Nothing is proposed during a log write, so the time of the current write does not count.
         latest_us = stamp_us - _writing_us(replica) - LATE_US

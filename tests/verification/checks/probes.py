@@ -25,10 +25,10 @@ from raftlock.replica.admission.connections import Clients
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader import slow_disk
-from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leader.read_index import GroupRenewal, Renewal
+from raftlock.replica.leader.transfers import Transfers
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.renewal_groups import LockTimers, RenewalGroup
@@ -308,7 +308,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if not log_writer.room:
             saw("a node is without room for the next segment")
 
-    def transfer_begins(_: Handover, __: int, why: str) -> None:
+    def transfer_begins(_: Transfers, __: int, why: str) -> None:
         if why == "preference":
             saw("a leader yields to a preferred node")
 
@@ -336,8 +336,8 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
             "want_trial",
             lambda _: saw("an entry is proposed beside a write that is stuck"),
         ),
-        (slow_disk, "hand_over", lambda *_: saw("a leader hands over because of its disk")),
-        (Handover, "begin", transfer_begins),
+        (slow_disk, "start_transfer", lambda *_: saw("a leader hands over because of its disk")),
+        (Transfers, "begin", transfer_begins),
         (classify, "overloaded", overloaded),
         (RefusalCounts, "reported", lambda *_: saw("a follower reports what it refused")),
     ]

@@ -15,8 +15,8 @@ from raftlock.locks.store.name_index import NameIndex
 from raftlock.raft import PeerView, Ready, Role
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
-from raftlock.replica.leader.handover import Handover
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.transfers import Transfers
 from raftlock.replica.leases.clock import STALL_US, LeaseClock
 from raftlock.replica.leases.renewals import Renewals
 from raftlock.replica.peer_messages import encode_forward
@@ -319,7 +319,7 @@ WAYS: dict[type, Way] = {
     Renewals: without("_work_left", "_answers_left", "_handled_us"),
     ReplicaConfig: _omit,
     # These worlds have no planned transfers, so only its timers would differ.
-    Handover: _omit,
+    Transfers: _omit,
     History: _omit,
     NameIndex: _omit,
     Ticks: _omit,

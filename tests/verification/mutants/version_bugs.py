@@ -2,7 +2,7 @@
 
 from tests.verification.mutants.planting import Edit, Mutant
 
-_SAID = "raftlock.replica.leader.upgrade:MemberVersions"
+_VERSIONS = "raftlock.replica.leader.upgrade:MemberVersions"
 _TABLE = "raftlock.locks.state_machine:LockTable"
 _SET_VERSION = "raftlock.locks.commands.cluster:set_version"
 
@@ -10,19 +10,19 @@ BUGS = (
     Mutant(
         name="a switch of versions before all support it",
         breaks="members that are not yet upgraded exit at the version switch",
-        edits=(Edit(f"{_SAID}.to_raise", "min(supported", "max(supported"),),
+        edits=(Edit(f"{_VERSIONS}.to_raise", "min(supported", "max(supported"),),
         profiles=("versions",),
     ),
     Mutant(
         name="a switch of versions without asking the silent ones",
         breaks="a member that is down is assumed to support the new version",
-        edits=(Edit(f"{_SAID}.to_raise", "self._said.get(member, 0)", "self._said.get(member, supported)"),),
+        edits=(Edit(f"{_VERSIONS}.to_raise", "self._announced.get(member, 0)", "self._announced.get(member, supported)"),),
         profiles=("versions",),
     ),
     Mutant(
         name="what a member said outlives its link",
         breaks="a downgraded node is still assumed to support the new version",
-        edits=(Edit(f"{_SAID}.lost", "self._said.pop(peer, None)", "self._said.get(peer, None)"),),
+        edits=(Edit(f"{_VERSIONS}.lost", "self._announced.pop(peer, None)", "self._announced.get(peer, None)"),),
         directed="unit/replica/leader/test_member_versions.py::test_what_a_member_said_is_over_with_its_link",
     ),
     Mutant(
@@ -70,7 +70,7 @@ BUGS = (
     Mutant(
         name="a version raised again and again",
         breaks="the leader logs the same version switch repeatedly until it is applied",
-        edits=(Edit(f"{_SAID}.to_raise", "    self.proposed = supported\n", ""),),
+        edits=(Edit(f"{_VERSIONS}.to_raise", "    self.proposed = supported\n", ""),),
         directed="unit/replica/leader/test_member_versions.py::test_the_highest_version_that_all_know_is_raised_once",
     ),
 )  # fmt: skip

@@ -167,7 +167,7 @@ class Nemesis:
             target = leader.replica.raft.transfer_target()
             if target and fault.way < 0.4:
                 self._clog_for(leader.node_id, target, _scale_us(fault.amount, 100_000, 800_000))
-            leader.replica.handover.leave()
+            leader.replica.transfers.leave()
             leader.wake()
 
     def _snapshot(self, fault: Fault) -> None:

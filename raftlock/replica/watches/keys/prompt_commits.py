@@ -4,11 +4,9 @@ Otherwise they learn it with the next entry or heartbeat, and each handover of a
 for that. It costs a round of messages, so a leader does it only while a follower asks for it.
 """
 
-from raftlock.locks.versions import KEYS_SINCE
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
 from raftlock.replica.effects import Effects, PeerFrame
-from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock_wire.ids import NO_NODE, NodeId
 
 ASK_EVERY_US = 500_000
@@ -18,9 +16,8 @@ ASKED_FOR_US = 3 * ASK_EVERY_US
 class PromptCommits:
     """The follower's request, and the leader's response to it."""
 
-    def __init__(self, *, raft: Raft, versions: MemberVersions, effects: Effects) -> None:
+    def __init__(self, *, raft: Raft, effects: Effects) -> None:
         self._raft = raft
-        self._versions = versions
         self._effects = effects
         self._asked_term = 0
         self._ask_again_us = 0
@@ -41,9 +38,7 @@ class PromptCommits:
         if raft.role is Role.LEADER or leader == NO_NODE:
             return
         self._asked_term, self._ask_again_us = raft.term, now_us + ASK_EVERY_US
-        # An older build would close the link.
-        if self._versions.last_said(leader) >= KEYS_SINCE:
-            self._effects.peer_frames.append(PeerFrame(leader, peer_messages.encode_watches_keys()))
+        self._effects.peer_frames.append(PeerFrame(leader, peer_messages.encode_watches_keys()))
 
     def asked(self, peer: NodeId, now_us: int) -> None:
         """Handle a follower's request. The change that it waits for may be committed already."""

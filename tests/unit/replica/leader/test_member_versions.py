@@ -9,42 +9,42 @@ from tests.verification.sim.next_version import NEXT, WITH_NEXT
 ALL = [NodeId(1), NodeId(2), NodeId(3)]
 
 
-def said(**versions: int) -> MemberVersions:
+def announced(**versions: int) -> MemberVersions:
     """Return what node 1, which knows version 3, has heard: n2=3 for node 2."""
     heard = MemberVersions(node_id=NodeId(1), version_max=3)
     for name, version in versions.items():
-        heard.said(NodeId(int(name[1:])), version)
+        heard.announced(NodeId(int(name[1:])), version)
     return heard
 
 
 def test_the_highest_version_that_all_know_is_raised_once() -> None:
     """A leader's command is on its way, or applied: it does not propose it again, and proposes a later one later."""
-    heard = said(n2=2, n3=3)
+    heard = announced(n2=2, n3=3)
 
     first, again = heard.to_raise(ALL, 1), heard.to_raise(ALL, 1)
-    heard.said(NodeId(2), 3)
+    heard.announced(NodeId(2), 3)
 
     assert (first, again, heard.to_raise(ALL, 2), heard.to_raise(ALL, 3)) == (2, 0, 3, 0)
 
 
 def test_a_member_that_has_said_nothing_knows_nothing() -> None:
     """Silence of a learner or of a node that is down is not consent."""
-    assert (said(n2=3).to_raise(ALL, 1), said(n2=3).to_raise(ALL[:2], 1)) == (0, 3)
+    assert (announced(n2=3).to_raise(ALL, 1), announced(n2=3).to_raise(ALL[:2], 1)) == (0, 3)
 
 
 def test_what_a_member_said_is_over_with_its_link() -> None:
     """The process that calls again may be of an older build."""
-    heard = said(n2=3, n3=3)
+    heard = announced(n2=3, n3=3)
     heard.lost(NodeId(3))
     before = heard.to_raise(ALL, 1)
-    heard.said(NodeId(3), 1)
+    heard.announced(NodeId(3), 1)
 
     assert (before, heard.to_raise(ALL, 1)) == (0, 0)
 
 
 def test_a_new_leadership_proposes_again() -> None:
     """What an earlier one proposed may have been cut off; a second one that is applied does nothing."""
-    heard = said(n2=3, n3=3)
+    heard = announced(n2=3, n3=3)
     heard.to_raise(ALL, 1)
     heard.begin()
 
@@ -56,10 +56,10 @@ def test_replicas_switch_when_the_last_member_has_said_so() -> None:
     nodes = Nodes(versions=WITH_NEXT)
     leader = nodes.lead()
     others = [i for i in nodes.replicas if i != leader]
-    nodes.replicas[leader].versions.said(NodeId(others[0]), NEXT)
+    nodes.replicas[leader].versions.announced(NodeId(others[0]), NEXT)
     nodes.run(50)
     before = versions_of(nodes)
-    nodes.replicas[leader].versions.said(NodeId(others[1]), NEXT)
+    nodes.replicas[leader].versions.announced(NodeId(others[1]), NEXT)
     nodes.until(lambda: set(versions_of(nodes)) == {NEXT})
     nodes.open(nodes.connect(leader))
     nodes.run(200)
@@ -75,7 +75,7 @@ def test_a_lost_link_is_forgotten_at_once() -> None:
     replica = nodes.replicas[leader]
     for i in nodes.replicas:
         if i != leader:
-            replica.versions.said(NodeId(i), NEXT)
+            replica.versions.announced(NodeId(i), NEXT)
     replica.link_lost(NodeId(next(i for i in nodes.replicas if i != leader)))
     nodes.run(50)
 

@@ -4,7 +4,7 @@ import pytest
 
 from raftlock.replica import peer_messages
 from raftlock.replica.leader import successors
-from raftlock.replica.leader.handover import CHOICE_LASTS_US
+from raftlock.replica.leader.transfers import CHOICE_LASTS_US
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
@@ -65,7 +65,7 @@ def test_a_follower_ends_a_pause_whose_end_it_never_hears_of():
     nodes = Nodes()
     leader, follower = nodes.lead(), nodes.follower()
     conn = nodes.connect(follower)
-    pause = peer_messages.encode_standing(peer_messages.Standing(pause=1))
+    pause = peer_messages.encode_transfer_state(peer_messages.TransferState(pause=1))
     nodes.replicas[follower].peer_frame(leader, pause)
     nodes.step()
 
@@ -102,6 +102,65 @@ def test_no_request_through_any_node_is_refused_or_left_unknown():
     assert records(nodes) == [(target, Status.OK, "transfer-leader: kernel update")]
 
 
+def test_confirmation_of_the_previous_leaders_pause_does_not_count():
+    nodes = Nodes()
+    nodes.lead()
+    second, third = others(nodes)
+    nodes.run(10)
+    nodes.replicas[nodes.leader()].transfers.begin(second, "requested")
+    nodes.until(lambda: nodes.replicas[second].transfers.states.of(third).drained_pause)
+    stale = nodes.replicas[second].transfers.states.of(third)
+    nodes.until(lambda: nodes.leader() == second)
+    nodes.run(10)
+
+    nodes.frozen.add(third)
+    nodes.replicas[second].peer_frame(third, peer_messages.encode_transfer_state(stale))
+    nodes.replicas[second].transfers.begin(nodes.replicas[second].transfers.successor(), "again")
+    nodes.run(50)
+
+    assert nodes.leader() == second
+
+
+def test_transfer_waits_for_a_follower_that_has_not_answered_in_this_term():
+    """Its answers wait for its disk, but the requests that it forwards do not."""
+    nodes = Nodes()
+    first = nodes.lead()
+    second, third = others(nodes)
+    conn = nodes.connect(third)
+    nodes.slow_disks.add(third)
+    nodes.replicas[first].transfers.begin(second, "requested")
+    nodes.until(lambda: nodes.leader() == second)
+    nodes.run(10)
+
+    nodes.frozen.add(third)
+    nodes.replicas[second].transfers.begin(first, "requested")
+    nodes.run(50)
+    waited = nodes.leader() == second
+    nodes.frozen.clear()
+    answer = nodes.ask(conn, (int(Op.GET), 7, "r", False))
+
+    assert (waited, answer[1], nodes.leader()) == (True, Status.OK, first)
+
+
+def test_follower_stays_paused_until_it_hears_of_the_new_term():
+    """What it forwarded to the former leader would be answered UNKNOWN."""
+    nodes = Nodes()
+    first = nodes.lead()
+    second, third = others(nodes)
+    conn = nodes.connect(third)
+    nodes.cut.add((second, third))
+    nodes.replicas[first].transfers.begin(second, "requested")
+    nodes.until(lambda: nodes.leader() == second)
+    nodes.run(12)
+
+    nodes.send(conn, (int(Op.GET), 7, "r", False))
+    nodes.cut.clear()
+    nodes.run(50)
+
+    assert (third, first) not in nodes.forwarded
+    assert [answer[:2] for answer in nodes.took(conn)] == [(7, Status.OK)]
+
+
 def test_a_repeated_request_moves_leadership_once():
     nodes = Nodes()
     old = nodes.lead()
@@ -128,7 +187,7 @@ def test_a_node_that_cannot_lead_is_refused_and_recorded(cause):
         nodes.frozen.add(target)
     else:
         for i in others(nodes):
-            nodes.replicas[i].handover.draining = True
+            nodes.replicas[i].transfers.draining = True
     nodes.run(400)
     target = {"absent": 4, "learner": 4, "no_successor": 0}.get(cause, target)
 
@@ -161,10 +220,10 @@ def test_a_failed_transfer_costs_no_lock_whose_renewal_it_held():
 
 def test_a_stopping_leader_passes_over_a_node_that_is_stopping_too():
     nodes, leader, second, third = with_preferences(second="prefer", third="avoid")
-    nodes.replicas[second].handover.draining = True
+    nodes.replicas[second].transfers.draining = True
     nodes.run(100)
 
-    assert nodes.replicas[leader].handover.leave()
+    assert nodes.replicas[leader].transfers.leave()
     nodes.run(100)
 
     assert nodes.leader() == third
@@ -218,12 +277,14 @@ def test_an_administrators_choice_overrides_the_preferences_for_a_while():
     assert (meanwhile, nodes.leader()) == (chosen, preferred)
 
 
-def test_a_standing_is_a_result_for_no_connection_to_an_older_release():
-    standing = peer_messages.Standing(preference=2, pause=7)
-    payload = peer_messages.encode_standing(standing)
+def test_transfer_state_is_encoded_as_an_event_for_connection_0():
+    state = peer_messages.TransferState(preference=2, pause=7)
+    payload = peer_messages.encode_transfer_state(state)
     code, [(conn_id, _)] = unpack(payload)
 
     assert (code, conn_id) == (peer_messages.FORWARD_RESULT, 0)
-    assert peer_messages.decode(payload) == (peer_messages.STANDING, standing)
+    assert peer_messages.decode(payload) == (peer_messages.TRANSFER_STATE, state)
     with pytest.raises(BadFrame):
-        peer_messages.decode(pack((code, [(0, pack((0, (0, peer_messages.STANDING, 2, "yes"))))])))
+        peer_messages.decode(
+            pack((code, [(0, pack((0, (0, peer_messages.TRANSFER_STATE, 2, "yes"))))]))
+        )

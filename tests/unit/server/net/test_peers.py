@@ -68,6 +68,7 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
     """It answers on its own call: after a reset of that one alone, what is sent on would get no answer (R7)."""
     raft = SimpleNamespace(membership=MEMBERS, committed_membership=MEMBERS)
     node = SimpleNamespace(
+        config=SimpleNamespace(etcd_address=""),
         replica=SimpleNamespace(raft=raft),
         version_max=1,
         greeted=lambda peer, removed: None,
@@ -100,13 +101,11 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
 
 
 @pytest.mark.parametrize(
-    ("version_max", "cluster_id", "told"),
-    [(9, cluster_id_of(MEMBERS), "n2:2379"), (8, cluster_id_of(MEMBERS), ""), (9, "other", "")],
+    ("cluster_id", "told"), [(cluster_id_of(MEMBERS), "n2:2379"), ("other", "")]
 )
-def test_only_members_whose_build_knows_etcd_are_told_the_etcd_address(
-    monkeypatch: pytest.MonkeyPatch, version_max: int, cluster_id: str, told: str
+def test_only_members_are_told_the_etcd_address(
+    monkeypatch: pytest.MonkeyPatch, cluster_id: str, told: str
 ) -> None:
-    """An older build rejects a longer answer, which would split the cluster during a rolling upgrade."""
     raft = SimpleNamespace(membership=MEMBERS, committed_membership=MEMBERS)
     config = SimpleNamespace(etcd_address="n2:2379")
     node = SimpleNamespace(replica=SimpleNamespace(raft=raft), version_max=9, config=config)
@@ -116,7 +115,7 @@ def test_only_members_whose_build_knows_etcd_are_told_the_etcd_address(
     for method in ("inbound_accepted", "complain"):
         monkeypatch.setattr(peers, method, lambda *_: None)
     hello = handshake.PeerHello(
-        1, NodeId(1), "1" * 32, NodeId(2), cluster_id, MEMBERS.encode(), 60_000, version_max, MEMBERS.encode()
+        1, NodeId(1), "1" * 32, NodeId(2), cluster_id, MEMBERS.encode(), 60_000, 9, MEMBERS.encode()
     )  # fmt: skip
     caller = Caller()
 

@@ -68,7 +68,7 @@ async def test_a_loop_that_gives_way_lets_a_job_end() -> None:
         thread.submit(1)
         until = time.monotonic() + PATIENCE_S
         while not runner.run.called and time.monotonic() < until:
-            thread.give_way()
+            thread.yield_gil()
         was_run = runner.run.called
     finally:
         sys.setswitchinterval(interval)
@@ -85,7 +85,7 @@ async def test_a_loop_gives_way_only_while_there_is_a_job(monkeypatch: pytest.Mo
 
     def sleeps() -> bool:
         clock.reset_mock()
-        thread.give_way()
+        thread.yield_gil()
         return bool(clock.sleep.called)
 
     before = sleeps()

@@ -15,11 +15,11 @@ from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader import successors
 from raftlock.replica.leader.leadership import Leadership
-from raftlock.replica.leader.standings import Standings
+from raftlock.replica.leader.transfer_states import TransferStates
 from raftlock.replica.leases.clock import LeaseClock
-from raftlock.replica.peer_messages import Standing
+from raftlock.replica.peer_messages import TransferState
 from raftlock_wire.ids import NO_NODE, NodeId
-from raftlock_wire.limits import LEADER_PREFERENCES
+from raftlock_wire.limits import LEADER_PREFERENCES, NODE_ID_MAX
 
 REVIEW_EVERY_US = 100_000
 """How often a node checks whether it could lead, and a leader whether another should."""
@@ -32,14 +32,15 @@ class _Attempt:
     target: NodeId
     term: int
     pause: int
-    """Identifies the pause, so that a late confirmation of an earlier one does not count."""
+    """Identifies the pause among those of all leaders, so that a late confirmation of an earlier one
+    does not count."""
     began_us: int
     """On the lease clock."""
     pause_until_us: int = 0
     transferring: bool = False
 
 
-class Handover:
+class Transfers:
     """A node's part in planned transfers, as leader or as follower."""
 
     def __init__(
@@ -61,10 +62,13 @@ class Handover:
         self._clock = clock
         self._pause_max_us = config.election_min_us
         self._rank = LEADER_PREFERENCES.index(config.leader_preference)
-        self.standings = Standings(config.node_id, effects)
-        self._preference = successors.Preference(raft, self.standings)
+        self.states = TransferStates(config.node_id, effects)
+        self._preference = successors.Preference(raft, self.states)
         self._attempt: _Attempt | None = None
-        self._attempt_count = 0
+        self._last_pause: int = config.node_id
+        self._lingers_until_us = 0
+        """Until when a former leader still announces its pause. A follower that has not heard of the
+        new term would otherwise forward requests to it, and then answer them UNKNOWN."""
         self._review_us = 0
         self._available = True
         self._chosen_term = self._chosen_until_us = 0
@@ -93,23 +97,23 @@ class Handover:
     @property
     def pauses(self) -> bool:
         """Return whether this node must hold its clients' new requests."""
-        if self.standings.heard and self.standings.of(self._raft.leader_id).pause:
+        if self.states.heard and self.states.of(self._raft.leader_id).pause:
             return True
         return self.closing or (self._attempt is not None and self._attempt.pause != 0)
 
     @property
-    def is_quiet(self) -> bool:
+    def is_drained(self) -> bool:
         """Return whether every request that this node has accepted or forwarded is answered."""
         return not (self._leadership.requests or self._clients.awaits_leader)
 
     def successor(self) -> NodeId:
         """Return the best voter that can take over now, or NO_NODE."""
-        return successors.best(self._raft, self.standings, self._raft.peer_views())
+        return successors.best(self._raft, self.states, self._raft.peer_views())
 
     def begin(self, target: NodeId, why: str) -> None:
         """Start a transfer to another voter. The next tick announces the pause."""
-        self._attempt_count += 1
-        self._attempt = _Attempt(target, self._raft.term, self._attempt_count, self._clock.stamp_us)
+        self._last_pause += NODE_ID_MAX
+        self._attempt = _Attempt(target, self._raft.term, self._last_pause, self._clock.stamp_us)
         if why == "requested":
             self._chosen_term = self._raft.term + 1
             self._chosen_until_us = self._now_us + CHOICE_LASTS_US
@@ -125,22 +129,23 @@ class Handover:
         return self.in_progress
 
     def tick(self, now_us: int) -> None:
-        """Advance a transfer, review the preferences, and announce this node's standing."""
+        """Advance a transfer, review the preferences, and announce this node's state."""
         self._now_us, self.wake_us = now_us, None
-        # No leader pauses for longer: one part to become quiet, and half a part to transfer.
-        self.standings.end_pauses(now_us - self._pause_max_us * 3 // 2)
+        # No leader pauses for longer: one part to drain, and half a part to transfer.
+        self.states.end_pauses(now_us - self._pause_max_us * 3 // 2)
         if now_us >= self._review_us:
             self._review(now_us)
         if self._attempt is not None:
             self._advance(self._attempt, now_us)
-        own = Standing(
+        lingers = now_us < self._lingers_until_us and self._raft.role is not Role.LEADER
+        own = TransferState(
             preference=self._rank,
             available=self._available and not self.draining,
-            pause=self._attempt.pause if self._attempt else 0,
-            quiet_in=self.standings.of(self._raft.leader_id).pause if self.is_quiet else 0,
+            pause=self._attempt.pause if self._attempt else self._last_pause if lingers else 0,
+            drained_pause=self.states.of(self._raft.leader_id).pause if self.is_drained else 0,
             chosen_term=self._chosen_term,
         )
-        self.standings.announce(own, self._raft.membership, now_us)
+        self.states.announce(own, self._raft.membership, now_us)
 
     def _review(self, now_us: int) -> None:
         self._review_us = now_us + REVIEW_EVERY_US
@@ -157,7 +162,7 @@ class Handover:
         attempt.pause_until_us = attempt.pause_until_us or now_us + self._pause_max_us
         is_over = now_us >= attempt.pause_until_us
         if raft.role is not Role.LEADER or raft.term != attempt.term:
-            self._attempt = None
+            self._attempt, self._lingers_until_us = None, attempt.pause_until_us
             self.wake_us = now_us
         elif self._has_timed_out(attempt) or attempt.target not in raft.membership.voters:
             self._effects.notice("transfer_failed", to=attempt.target)
@@ -167,13 +172,15 @@ class Handover:
             if is_over:
                 # The target is slow to take over, and renewals must not wait for it.
                 attempt.pause = 0
-        elif is_over or self._all_are_quiet(attempt.pause):
+        elif is_over or self._all_are_drained(attempt.pause):
             raft.transfer(attempt.target, now_us)
             attempt.transferring = True
             attempt.pause_until_us = now_us + self._pause_max_us // 2
             self.wake_us = now_us
 
-    def _all_are_quiet(self, pause: int) -> bool:
-        # An older release confirms no pause, which then lasts its full length.
-        peers = [view.node_id for view in self._raft.peer_views() if view.keeps_up]
-        return self.is_quiet and all(self.standings.of(peer).quiet_in == pause for peer in peers)
+    def _all_are_drained(self, pause: int) -> bool:
+        # Also a member that has not answered in this term: it may forward while its disk is slow.
+        peers = self._raft.live_peers()
+        return self.is_drained and all(
+            self.states.of(peer).drained_pause == pause for peer in peers
+        )
