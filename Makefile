@@ -8,6 +8,9 @@ STAMP := $(VENV)/.set-up
 RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
+# The tests start hundreds of processes. Without cached bytecode each would compile every module again.
+unexport PYTHONDONTWRITEBYTECODE
+
 .DEFAULT_GOAL := help
 .PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
@@ -52,10 +55,11 @@ CLIENTS := tests/etcd/clients
 # So do the tests of the built packages.
 PACKAGES := tests/packages
 # More workers than cores, because many tests wait for real processes.
-PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES)
+PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES) $(PYTEST_FLAGS)
 
-test: $(STAMP) ## Run the quick tests (five to twelve minutes on two cores)
-	@$(PYTEST) -m 'not slow'
+# Few of these wait, and each worker collects them all. Whole files go to a worker, so that their fixtures are set up once.
+test: $(STAMP) ## Run the quick tests (three minutes on two cores; PYTEST_FLAGS=…)
+	@$(PYTEST) --numprocesses 3 --dist loadfile -m 'not slow'
 
 test-slow: $(STAMP) ## Run the slow tests, and the property tests at full size
 	@$(PYTEST) -m 'slow or hypothesis' --hypothesis-profile full
@@ -63,12 +67,8 @@ test-slow: $(STAMP) ## Run the slow tests, and the property tests at full size
 test-all: $(STAMP) ## Run both, each test once
 	@$(PYTEST) --hypothesis-profile full
 
-CORE_TESTS := tests/unit/raft tests/unit/locks tests/unit/wire tests/unit/storage tests/paper tests/model tests/contract
-
-coverage: $(STAMP) ## Check that the quick tests of the pure cores cover 95% of their branches
-	@$(BIN)/pytest --quiet --numprocesses 2 -m 'not slow' --cov raftlock --cov raftlock_wire --cov-branch --cov-report= $(CORE_TESTS)
-	@$(BIN)/coverage report --fail-under 95 --skip-covered \
-	  --include 'raftlock/raft/*,raftlock/locks/*,raftlock/storage/*,wire/raftlock_wire/*'
+coverage: PYTEST_FLAGS += --cov
+coverage: test ## Run the quick tests, and check that they cover 95% of the pure cores' branches
 
 test-rest: $(STAMP) ## After `make test`: run what it left out or skipped, and the property tests at full size
 	@$(PYTEST) --hypothesis-profile full --skip-passed

@@ -2,8 +2,10 @@
 
 import gc
 import os
+import re
 import signal
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
@@ -13,6 +15,9 @@ from tests.properties import register_profiles
 register_profiles()
 
 PASSED = "raftlock/passed"
+
+# Tests in these folders, and those marked `e2e`, are slow unless they are marked `smoke`.
+SLOW_FOLDERS = {Path(__file__).parent / name for name in ("e2e", "balancer", "etcd", "unit/bench")}
 
 # `make helm-test` runs these. They need a Kubernetes control plane and a container engine.
 collect_ignore = ["helm"]
@@ -49,7 +54,23 @@ def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
     """Record the tests that passed, for --skip-passed."""
     if hasattr(config, "cache") and not hasattr(config, "workerinput"):
         passed = terminalreporter.stats.get("passed", ())
-        config.cache.set(PASSED, [report.nodeid for report in passed])
+        config.cache.set(PASSED, [without_group(report.nodeid) for report in passed])
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare each worker of `make test` the import of modules that have only slow tests."""
+    if config.option.markexpr == "not slow" and collection_path.match("test_*.py"):
+        is_in_slow_folder = not SLOW_FOLDERS.isdisjoint(collection_path.parents)
+        if is_in_slow_folder and "mark.smoke" not in collection_path.read_text():
+            return True
+    return None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests that are slow by default."""
+    is_slow = item.get_closest_marker("e2e") or not SLOW_FOLDERS.isdisjoint(item.path.parents)
+    if is_slow and not item.get_closest_marker("smoke"):
+        item.add_marker("slow")
 
 
 # Last, because Hypothesis marks the property tests in the same hook.
@@ -60,10 +81,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     passed = set(config.cache.get(PASSED, ()) if config.option.skip_passed else ())
     kept, dropped = [], []
     for item in items:
-        is_done = item.nodeid in passed and not item.get_closest_marker("hypothesis")
-        (dropped if is_done else kept).append(item)
+        has_passed = without_group(item.nodeid) in passed
+        (dropped if has_passed and not item.get_closest_marker("hypothesis") else kept).append(item)
     config.hook.pytest_deselected(items=dropped)
     items[:] = kept
+
+
+def without_group(test_id: str) -> str:
+    """Remove the suffix that `--dist loadgroup` adds to a test's id."""
+    return re.sub(r"@[^@\]]+$", "", test_id)
 
 
 def refuse_shared_ids(items: list[pytest.Item]) -> None:

@@ -69,6 +69,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
         made.cluster.stop_all()
 
 
+@pytest.mark.smoke
 async def test_a_key_opens_its_locks_and_no_others(guarded: Guarded) -> None:
     """Through each node; the holder is shown by the name of its key, and only who may can end its lock."""
     for endpoint in guarded.cluster.endpoints:

@@ -118,6 +118,7 @@ async def test_three_nodes_write_the_same_bytes(cluster: Cluster) -> None:
     assert sent > reports[0]["commands"] > 0
 
 
+@pytest.mark.smoke
 async def test_tail_tells_what_happened_while_the_node_runs(cluster: Cluster) -> None:
     """Every node's disk tells of a lock within about a second: who got it, and that it was released."""
     async with (

@@ -153,6 +153,7 @@ def test_the_restore_drill(live, tmp_path):
     assert "exists already" in backup(live, file, code=1)
 
 
+@pytest.mark.smoke
 def test_the_drill_of_the_manual(live, tmp_path):
     page = (ROOT / "docs/backups.md").read_text().partition("## The restore drill")[2]
     for port, free in zip((7501, 7511, 7521), free_ports(3), strict=True):

@@ -112,6 +112,7 @@ def test_the_lock_command_says_who_forced_it_out(empty, stopped):
     assert err.endswith(": 'stuck'; the command was terminated\n")
 
 
+@pytest.mark.smoke
 async def test_readers_and_a_waiting_writer_survive_a_failover(cluster):
     leader = await cluster.leader()
     async with AsyncClient(cluster.endpoints, request_timeout=60) as client:

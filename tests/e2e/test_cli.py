@@ -60,6 +60,7 @@ def raftlock(empty: Cluster) -> CommandLine:
     return CommandLine(empty)
 
 
+@pytest.mark.smoke
 def test_lock_runs_a_command_with_its_token(raftlock: CommandLine) -> None:
     """The command has the token and the name in its environment; its output and exit code are ours; then it is free."""
     code, out, err = raftlock(
@@ -73,6 +74,7 @@ def test_lock_runs_a_command_with_its_token(raftlock: CommandLine) -> None:
     assert (after[0], after[2]) == (3, "raftlock: 'r' is not held\n")
 
 
+@pytest.mark.smoke
 def test_lock_that_is_not_acquired_is_75_and_says_who_holds_it(raftlock: CommandLine) -> None:
     """The command does not run; the exit code is 75; stderr, or the object, names the holder and the token."""
     token = int(raftlock("acquire", "r", "--ttl", "5m", "--owner", "alice")[1])
@@ -153,6 +155,7 @@ def test_the_command_is_dead_by_the_deadline(cluster: Cluster, tmp_path: Path) -
     assert beats.stat().st_size == size
 
 
+@pytest.mark.smoke
 def test_a_lock_that_is_taken_away_ends_the_command(raftlock: CommandLine) -> None:
     """force-release --now kills the command at once; the exit code is 70."""
     process = raftlock.start("lock", "r", "--ttl", "5m", "--", "sleep", "600")
@@ -166,6 +169,7 @@ def test_a_lock_that_is_taken_away_ends_the_command(raftlock: CommandLine) -> No
     assert err.endswith(": 'test'; the command was terminated\n")
 
 
+@pytest.mark.smoke
 def test_the_life_of_a_token(raftlock: CommandLine) -> None:
     """acquire, check, renew, get, list, release: each by name and token, each with its exit code and one object."""
     code, acquired = raftlock.json(
@@ -296,6 +300,7 @@ def led(raftlock: CommandLine, healthy: int) -> Any:
             return status
 
 
+@pytest.mark.smoke
 def test_status_says_who_leads(cluster: Cluster) -> None:
     """The object has the leader, and for each node what it says of itself, also when one is down."""
     raftlock = CommandLine(cluster)

@@ -21,6 +21,7 @@ HOUR_S = 3_600.0
 """For what must not run out while a test is at work."""
 
 
+@pytest.mark.smoke
 async def test_a_lock_excludes_and_its_tokens_grow(empty: Cluster) -> None:
     """One holder at a time; who is refused learns who holds; each grant has a larger token."""
     async with (
@@ -41,6 +42,7 @@ async def test_a_lock_excludes_and_its_tokens_grow(empty: Cluster) -> None:
         assert second.token > first.token
 
 
+@pytest.mark.smoke
 async def test_a_release_serves_waiters_in_order(empty: Cluster) -> None:
     """300 waiters of one resource, from two clients, are served in the order in which they were queued."""
     async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
@@ -84,6 +86,7 @@ async def test_a_cancelled_acquire_leaves_nothing(empty: Cluster) -> None:
         assert await a.get("orphan") is None
 
 
+@pytest.mark.smoke
 async def test_a_dead_holder_passes_on(empty: Cluster) -> None:
     """A lock whose holder stopped renewing goes to the waiter, not before its ttl has passed."""
     async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
@@ -160,6 +163,7 @@ async def test_a_client_retries_on_another_node_by_itself(cluster: Cluster) -> N
         assert began_us < client.deadline_us(lock.handle) < client_now_us() + 30_000_000
 
 
+@pytest.mark.smoke
 async def test_kill_of_the_leader_loses_nothing(cluster: Cluster) -> None:
     """Locks that were acknowledged are there after kill -9 of the leader, under the same tokens."""
     async with AsyncClient(cluster.endpoints) as client:
@@ -175,6 +179,7 @@ async def test_kill_of_the_leader_loses_nothing(cluster: Cluster) -> None:
         assert after.token > max(lock.token for lock in locks if lock is not None)
 
 
+@pytest.mark.smoke
 async def test_kill_of_all_nodes_loses_nothing(cluster: Cluster) -> None:
     """All nodes killed at once and started again: every acknowledged lock is there."""
     async with AsyncClient(cluster.endpoints) as client:

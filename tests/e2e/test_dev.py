@@ -65,6 +65,7 @@ def lines_until(process: subprocess.Popen[str], pattern: str) -> list[str]:
     raise AssertionError(f"no line begins with {pattern!r}: {found}")
 
 
+@pytest.mark.smoke
 def test_a_killed_node_comes_back_and_sigterm_ends_all(tmp_path: Path) -> None:
     """It says where the cluster is, that the node that leads was killed and is back, and that it stopped; the exit code is 0."""
     port = base_port()

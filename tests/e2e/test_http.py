@@ -90,6 +90,7 @@ async def caller_of(cluster: Cluster) -> AsyncIterator[Caller]:
         yield found
 
 
+@pytest.mark.smoke
 async def test_a_lock_over_http_lives_from_acquire_to_release(caller: Caller) -> None:
     """Acquire, refused to others, renew, check, get, list, release: each through another node."""
     token = (await caller.acquired(1, {**ACQUIRE, "metadata": {"job": "7"}}))["lockToken"]
@@ -173,6 +174,7 @@ async def test_a_lock_is_ended_for_its_holder(first_caller: Caller) -> None:
     ]
 
 
+@pytest.mark.smoke
 async def test_a_waiting_caller_gets_the_lock_when_it_is_free(caller: Caller) -> None:
     """A blocking acquire through one node is answered when the lock is released through another: held, not offered."""
     token = (await caller.acquired(1))["lockToken"]
@@ -241,6 +243,7 @@ async def test_a_node_that_is_stopped_takes_its_callers_out_of_the_queue(
     assert lock["waiters"] == 0
 
 
+@pytest.mark.smoke
 async def test_an_idempotency_key_gives_the_same_lock_through_another_node(caller: Caller) -> None:
     """The same key and body is the same acquire through any node, a refused one too; another key is another acquire."""
     key = {"Idempotency-Key": "job-7"}

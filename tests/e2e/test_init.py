@@ -49,6 +49,7 @@ def serve(folder, logs):
         return start(words, log=log, environment=os.environ)
 
 
+@pytest.mark.smoke
 def test_copy_start_replace_and_renew(tmp_path):
     port = adjacent_free_ports(24)
     out, machines = tmp_path / "out", tmp_path / "the machines"

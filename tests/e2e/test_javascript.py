@@ -163,6 +163,7 @@ def test_what_the_documents_show_runs(document: str, installed: Path, empty: Clu
         assert (bool(blocks), list(client.list())) == (True, [])
 
 
+@pytest.mark.smoke
 def test_it_speaks_tls(installed: Path, tmp_path: Path) -> None:
     """Locks and watches use mTLS with intermediate CAs, from options or from the command line's variables."""
     secured = Secured(tmp_path)

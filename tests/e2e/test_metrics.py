@@ -70,6 +70,7 @@ def work(client: RawClient) -> tuple[int, list[tuple[Any, ...]]]:
     return session, [*held, logged, refused, queued, renewed, released, again]
 
 
+@pytest.mark.smoke
 def test_what_was_done_is_what_is_counted(cluster: Cluster) -> None:
     """Operations by kind and status, the table's size, batches, indexes, and the audit, on leader and followers."""
     leader = asyncio.run(cluster.leader())

@@ -43,6 +43,7 @@ def until_synced(watch):
     return [*itertools.takewhile(lambda change: change.kind != "synced", watch)]
 
 
+@pytest.mark.smoke
 def test_every_call_about_a_name_reaches_its_shard(client, names):
     for name in names:
         lock = client.acquire(name, ttl=60)

@@ -35,6 +35,7 @@ def test_both_clients_offer_the_same() -> None:
     assert public[0] == public[1]
 
 
+@pytest.mark.smoke
 def test_a_lock_excludes_and_is_renewed(empty: Cluster) -> None:
     """A second client is refused and learns who holds; the first is renewed beyond its ttl; tokens grow."""
     with Client(empty.endpoints, owner="a") as a, Client(empty.endpoints, owner="b") as b:
@@ -134,6 +135,7 @@ def test_it_goes_on_with_another_node(cluster: Cluster) -> None:
         assert after.token > lock.token
 
 
+@pytest.mark.smoke
 def test_a_stopped_cluster_loses_the_lock_by_its_deadline(cluster: Cluster) -> None:
     """All nodes stopped: the lock is lost though its thread only waits, and not before the nodes could have ended it."""
     with Client(cluster.endpoints) as client:

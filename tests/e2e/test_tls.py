@@ -70,6 +70,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         made.cluster.stop_all()
 
 
+@pytest.mark.smoke
 async def test_clients_with_a_certificate_are_served(secured: Secured) -> None:
     """Both clients, and through each node: followers pass requests on over TLS, too."""
     tokens = []

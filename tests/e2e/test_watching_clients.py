@@ -56,6 +56,7 @@ def has_connection(client):
     return bool(client._engine.client._watches.lines.by_shard)
 
 
+@pytest.mark.smoke
 def test_a_watch_begins_with_the_holders_and_resumes_from_a_cursor(client):
     before = client.acquire("life:a", metadata={"k": "v"})
     # Any node serves a watch, and a follower may not have the grant yet.
@@ -216,6 +217,7 @@ def test_bad_arguments_are_named(client, call, words):
         call(client)
 
 
+@pytest.mark.smoke
 def test_an_election(client, steady):
     election = client.election("chief")
     leaders = election.observe()

@@ -76,6 +76,7 @@ def test_what_reaches_beyond_the_prefix_is_denied(billing, path, asked):
     assert billing.call(path, asked).get("message") == DENIED[1]
 
 
+@pytest.mark.smoke
 def test_locks_and_watches_keep_to_the_prefix(billing):
     lease = billing.call("lease/grant", {"TTL": 600})["ID"]
     held = billing.call("lock/lock", {"name": b"billing/run", "lease": lease})

@@ -1,10 +1,12 @@
-"""`make test-rest` must leave out only what `make test` has passed."""
+"""What `make test` and `make test-rest` leave out."""
 
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+ROOT = Path(__file__).parents[2]
 TESTS = """
 import pytest
 from hypothesis import given, strategies
@@ -24,7 +26,7 @@ def test_property(value): ...
 def test_skip_passed_keeps_slow_skipped_and_property_tests(tmp_path):
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = slow\n")
     (tmp_path / "test_it.py").write_text(TESTS)
-    conftest = ("-p", "tests.conftest", "-o", f"pythonpath={Path(__file__).parents[2]}")
+    conftest = ("-p", "tests.conftest", "-o", f"pythonpath={ROOT}")
 
     def run(*options):
         command = [sys.executable, "-m", "pytest", "-q", *conftest, *options]
@@ -34,3 +36,25 @@ def test_skip_passed_keeps_slow_skipped_and_property_tests(tmp_path):
     listed = run("--collect-only", "--skip-passed")
 
     assert re.findall(r"::test_(\w+)", listed) == ["skipped", "slow", "property"]
+
+
+def test_end_to_end_tests_are_slow_unless_marked_smoke(tmp_path):
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n smoke\n e2e\n")
+    (tmp_path / "e2e").mkdir()
+    shutil.copy(ROOT / "tests/conftest.py", tmp_path)
+    (tmp_path / "e2e/test_heavy.py").write_text("print('imported')\ndef test_heavy(): ...")
+    (tmp_path / "e2e/test_mixed.py").write_text(
+        "import pytest\ndef test_new(): ...\n@pytest.mark.smoke\ndef test_smoke(): ..."
+    )
+    (tmp_path / "test_unit.py").write_text(
+        "import pytest\ndef test_unit(): ...\n@pytest.mark.e2e\ndef test_marked(): ..."
+    )
+
+    def listed(markers):
+        options = ("-qs", "--collect-only", "-o", f"pythonpath={ROOT}", "-m", markers)
+        command = [sys.executable, "-m", "pytest", *options]
+        output = subprocess.check_output(command, cwd=tmp_path, text=True)
+        return set(re.findall(r"(?<=::test_)\w+|imported", output))
+
+    assert listed("not slow") == {"smoke", "unit"}
+    assert listed("slow") == {"heavy", "imported", "new", "marked"}

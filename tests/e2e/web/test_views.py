@@ -112,6 +112,7 @@ async def test_a_visitor_sees_only_the_locks_that_it_may_read(site):
     assert all("API key or JWT" in text and "busy" not in text for text in anonymous)
 
 
+@pytest.mark.smoke
 async def test_holders_queues_and_lists_come_in_pages(site):
     """The queue is on the first page, however many holders precede it."""
     async with site.async_client() as client:
