@@ -87,7 +87,7 @@ def s3(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) ->
     """
     program = os.environ.get(SERVER)
     if not program:
-        unavailable(f"{SERVER} names no S3 store")
+        pytest.skip(f"{SERVER} names no S3 store")
     if runs_already(program):
         pytest.skip(f"{SERVER} names a store that runs already: this test needs one of its own")
     # Not a session fixture: pytest would set that up again for each module that imports it.
