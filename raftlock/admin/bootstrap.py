@@ -78,12 +78,7 @@ def bootstrap(
 
 def _version_max(address: str, deadline: float, tls: ssl.SSLContext | None) -> int:
     """Return the newest state machine version that a node's build supports."""
-    try:
-        answer = _ask(address, handshake.VersionAsk(), deadline, tls)
-    except BootstrapError as error:
-        raise BootstrapError(
-            f"the node at {address} did not report its version: it has stopped, or it runs an older release and must be upgraded first"
-        ) from error
+    answer = _ask(address, handshake.VersionAsk(), deadline, tls)
     if not isinstance(answer, handshake.VersionTell):
         raise BootstrapError(f"{address} is not {PEER_PORT}")
     return answer.state_machine_version_max

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from raftlock.client.async_client import AsyncClient
-from raftlock.client.errors import BadRequest, ChangeRefused, RaftlockError, Unavailable
+from raftlock.client.errors import ChangeRefused, Unavailable
 from raftlock.client.values import Shards
 from raftlock_wire.messages import Op
 
@@ -68,12 +68,6 @@ async def read_backup(client: AsyncClient, on_progress: OnProgress) -> Contents:
             if refused.cause != "expired":
                 raise
             why = refused.why
-        except BadRequest as error:
-            if error.field != "code":
-                raise
-            raise RaftlockError(
-                "a node runs a release that cannot take backups: upgrade every node, and try again"
-            ) from error
     raise Unavailable(f"the backup was interrupted {ATTEMPTS_MAX} times: {why}")
 
 

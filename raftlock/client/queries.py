@@ -8,15 +8,12 @@ from typing import Any
 from raftlock.client import arguments, transfer
 from raftlock.client.arguments import Seconds
 from raftlock.client.deferred import records, values
-from raftlock.client.errors import BadRequest, OutcomeUnknown, Unavailable, forcing_of, refusal
+from raftlock.client.errors import OutcomeUnknown, Unavailable, forcing_of, refusal
 from raftlock.client.net.router import Channel
 from raftlock.client.net.routing import Routing
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
-
-_BEFORE_CLAIMS = {ListBy.HOLDERS_BY_PREFIX: ListBy.PREFIX, ListBy.HOLDERS_BY_OWNER: ListBy.OWNER}
-"""The same lists on a node whose version has only exclusive locks."""
 
 
 class Queries(Routing):
@@ -71,12 +68,7 @@ class Queries(Routing):
         left = limits.NUMBER_MAX
         if entries_max is not None:
             left = arguments.integer("entries_max", entries_max, 1, left)
-        try:
-            first = page = await self._describe_page(resource, "", left, stale)
-        except BadRequest as error:
-            if error.field != "code":
-                raise
-            return await self._describe_exclusive(resource, stale)
+        first = page = await self._describe_page(resource, "", left, stale)
         # By the acquire's key, because a waiter can be repeated from one page to the next.
         found = {info[5:8]: info for info in page[8]}
         while page[9] and len(found) < left:
@@ -105,23 +97,8 @@ class Queries(Routing):
             lambda i: (int(Op.DESCRIBE), i, resource, cursor, count, stale), resource
         )
 
-    async def _describe_exclusive(self, resource: str, stale: bool) -> values.Description:
-        """Describe a name as well as a node that does not know DESCRIBE can."""
-        info = await self._oldest_holder(resource, stale)
-        holders = () if info is None else (values.lock_info(info, exclusive=True),)
-        return values.Description(
-            resource=resource,
-            holders=holders,
-            queue=(),
-            forcings=(),
-            holder_count=len(holders),
-            waiters=sum(holder.waiters for holder in holders),
-            weight=len(holders),
-            limit=len(holders) or None,
-        )
-
-    async def _oldest_holder(self, resource: str, stale: bool = False) -> tuple[Any, ...] | None:
-        answer = await self._request(lambda i: (int(Op.GET), i, resource, stale), resource)
+    async def _oldest_holder(self, resource: str) -> tuple[Any, ...] | None:
+        answer = await self._request(lambda i: (int(Op.GET), i, resource, False), resource)
         info: tuple[Any, ...] | None = answer[4]
         return info
 
@@ -205,20 +182,12 @@ class Queries(Routing):
     ) -> AsyncIterator[builtins.list[values.LockInfo]]:
         cursor = ""
         while True:
-            page = cursor
 
-            def build(i: int, by: ListBy = by, page: str = page) -> tuple[Any, ...]:
-                return (int(Op.LIST), i, int(by), what, page, limits.LIST_PAGE_MAX, stale)
+            def build(i: int, cursor: str = cursor) -> tuple[Any, ...]:
+                return (int(Op.LIST), i, int(by), what, cursor, limits.LIST_PAGE_MAX, stale)
 
-            try:
-                answer = await self._request(build, channel)
-            except BadRequest as error:
-                if error.field != "by" or cursor or by not in _BEFORE_CLAIMS:
-                    raise
-                by = _BEFORE_CLAIMS[by]
-                continue
-            decode, exclusive = values.lock_info, by in _BEFORE_CLAIMS.values()
-            yield [decode(info, exclusive=exclusive) for info in answer[4]]
+            answer = await self._request(build, channel)
+            yield [*map(values.lock_info, answer[4])]
             cursor = answer[5]
             if not cursor:
                 return

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftlock.client.deferred import values
-from raftlock.client.errors import BadRequest, ChangeRefused
+from raftlock.client.errors import ChangeRefused
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -15,21 +15,12 @@ type Ask = Callable[[Callable[[int], tuple[Any, ...]]], Awaitable[tuple[Any, ...
 POLL_S = 0.05
 TRANSFER_TIMEOUT_S = 5.0
 """With the default election timeouts, a leader abandons a transfer within a second."""
-TOO_OLD = (
-    "the leader, or the node that was asked, runs a release that cannot transfer leadership on "
-    "request: upgrade it, or stop the leader with SIGTERM, which also transfers leadership"
-)
 
 
 async def transfer_leader(ask: Ask, node_id: int, reason: str) -> int:
     """Return the new leader, or raise ChangeRefused. With a `node_id` of 0 the leader chooses."""
     before = await _leader(ask)
-    try:
-        answer = await ask(lambda i: (int(Op.TRANSFER_LEADER), i, node_id, before, reason))
-    except BadRequest as error:
-        if error.details[:1] == ("code",):
-            raise ChangeRefused(Status.REFUSED, ("version", TOO_OLD)) from None
-        raise
+    answer = await ask(lambda i: (int(Op.TRANSFER_LEADER), i, node_id, before, reason))
     successor = int(answer[3])
     loop = asyncio.get_running_loop()
     until_s = loop.time() + TRANSFER_TIMEOUT_S
@@ -44,7 +35,7 @@ async def transfer_leader(ask: Ask, node_id: int, reason: str) -> int:
 async def step_down(ask: Ask, node_id: int, incarnation: str, reason: str) -> None:
     """Move leadership away from a member, if it leads and another can.
 
-    A leader of an earlier release would remove itself even with the only copy of an audit record.
+    A leader of release 0.2.0 would remove itself even with the only copy of an audit record.
     """
     listed = await ask(lambda i: (int(Op.MEMBERS), i))
     member = values.members_info(*listed[3:6]).get(node_id)

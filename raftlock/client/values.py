@@ -116,8 +116,8 @@ def lock_details(description: Description) -> LockDetails | None:
 _CLAIM_INFO_COUNT = 19
 
 
-def lock_info(info: tuple[Any, ...], *, exclusive: bool = False) -> LockInfo:
-    """Decode the protocol's info tuple. `exclusive`: it is from a cluster without other kinds."""
+def lock_info(info: tuple[Any, ...]) -> LockInfo:
+    """Decode the protocol's info tuple. In GET and in a session's list it has no claim."""
     has_claim = len(info) >= _CLAIM_INFO_COUNT
     if not has_claim:
         info = (*info[:15], 1, 1, 1, info[1] == GrantState.OFFERED)
@@ -127,7 +127,7 @@ def lock_info(info: tuple[Any, ...], *, exclusive: bool = False) -> LockInfo:
     ) = info[:_CLAIM_INFO_COUNT]  # fmt: skip
     ttl = ttl_ms / 1_000 if ttl_ms else None
     expires_in = None if expires_ms is None else expires_ms / 1_000
-    claim = claim_of(resource, weight, limit) if has_claim or exclusive else None
+    claim = claim_of(resource, weight, limit) if has_claim else None
     return LockInfo(
         resource=resource, state=GrantState(state), token=token, rev=rev, owner=owner,
         session=session, ttl=ttl, since=since_us / 1e6, principal=principal, address=address,

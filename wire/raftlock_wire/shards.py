@@ -13,11 +13,15 @@ WHY_UNCONFIRMED = (
     "all nodes of the shard have restarted, and no other shard has confirmed that it was not replaced meanwhile. "
     "Start the other shards, or see `raftlock shards confirm`"
 )
+_WHY = {
+    UNCONFIRMED: WHY_UNCONFIRMED,
+    "version": "the cluster does not support this until all of its nodes are upgraded",
+}
 
 
 def explained(reason: str) -> str:
     """Return a reason of OVERLOADED for a message."""
-    return f"{reason}: {WHY_UNCONFIRMED}" if reason == UNCONFIRMED else reason
+    return f"{reason}: {_WHY[reason]}" if reason in _WHY else reason
 
 
 def placement_key(name: str) -> str:

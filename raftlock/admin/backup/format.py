@@ -106,7 +106,6 @@ type Pages = tuple[Mapping[str, Any], Mapping[str, Any], Sequence[tuple[Any, ...
 """The values, settings and keys that one leader sent."""
 
 _VERSIONS: Mapping[type[AnyBackup], int] = {Backup: 1, SetBackup: 2}
-"""An unsharded cluster is still written as version 1, so that earlier releases can restore it."""
 
 
 def from_pages(shards: Sequence[Pages]) -> AnyBackup:

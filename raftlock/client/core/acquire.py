@@ -20,10 +20,6 @@ from raftlock_wire.status import Status
 
 __all__ = ["Acquire", "AcquireResult", "by_strictness", "check_taken"]
 
-TOO_OLD = (
-    "shared locks, semaphores and acquires of several names need every node to run a newer version"
-)
-
 
 class AcquireClient(Protocol):
     """What an acquire needs from its client. `ClientSession` documents each member."""
@@ -53,13 +49,6 @@ class _State(Enum):
 
 _RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
 _REFUSED = frozenset({Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, *NOT_ALLOWED})
-
-
-def _is_too_old(answer: Answer) -> bool:
-    """Return whether the node does not know the request, or the cluster does not allow it yet."""
-    if answer[1] == Status.OVERLOADED:
-        return bool(answer[4] == "version")
-    return bool(answer[1] == Status.BAD_REQUEST and answer[3] == "code")
 
 
 def by_strictness(claims: Claims) -> list[tuple[str, int, int]]:
@@ -93,7 +82,7 @@ class Acquire:
         self.claims = claims or ((resource, 1, 1),)
         self.resource, _, limit = self.claims[0]
         self._exclusive = limit == 1 and len(self.claims) == 1
-        """Whether a plain ACQUIRE can carry it, which every version of the server knows."""
+        """Whether a plain ACQUIRE can carry it."""
         self.holding = holding if wait_ms else ()
         self.owner = owner
         self.ttl_ms = max(ttl_ms, min_hold_ms)
@@ -214,9 +203,6 @@ class Acquire:
         status = Status(answer[1])
         overloaded = status is Status.OVERLOADED
         self._overloaded = (answer[4], answer[3] / 1_000) if overloaded else ("", 0.0)
-        if status is not Status.OK and _is_too_old(answer):
-            self._met_old_version(ask)
-            return False
         known = status is Status.OK or status.known
         if not (known or answer[2]):
             self._refusal = status.name
@@ -260,15 +246,6 @@ class Acquire:
         else:
             self._finish(AcquireResult(status=status))
         return True
-
-    def _met_old_version(self, ask: Call) -> None:
-        """Handle a cluster that cannot serve ACQUIRE_CLAIMS yet, as during a rolling upgrade."""
-        if self._exclusive and self.holding:
-            # Nested exclusive locks must keep working. They only go without deadlock detection.
-            self.holding, self._overloaded = (), ("", 0.0)
-            self.client.asking.again(ask, self.client.now_us)
-        else:
-            self._refusal, self._overloaded = TOO_OLD, ("version", self._overloaded[1])
 
     def _is_outdated(self, count: int) -> bool:
         """Return whether news of a grant predates a session event that may have ended it (L9)."""

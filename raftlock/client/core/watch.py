@@ -26,7 +26,6 @@ SILENCE_US = 12_000_000
 """A node sends each watch an event every 5 s. After this long without any, it is presumed dead."""
 LEAVE_AFTER_US = 250_000
 """How long to stay with a node that cannot serve watches, in case no other can either."""
-TOO_OLD = "the node's version has no watches: upgrade the cluster"
 
 
 class Changes:
@@ -177,9 +176,7 @@ class WatchSession(ClientSession):
         self._forget_attempt(watch)
         if status is Status.OVERLOADED:
             return False
-        if status is Status.BAD_REQUEST and details[:1] == ("code",):
-            call.why = TOO_OLD
-        elif status is Status.QUOTA_EXCEEDED and details[:1] == ("watches",):
+        if status is Status.QUOTA_EXCEEDED and details[:1] == ("watches",):
             call.why = f"the node already serves {details[1]} watches, the maximum"
         elif status is not Status.NO_QUORUM:
             self.unwatch(watch, self.now_us, refusal(status, details))

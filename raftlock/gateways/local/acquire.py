@@ -285,7 +285,7 @@ class Acquisition:
         with suppress(NotServed, Refused):
             # Among several claims, a name's holder is certain to be in the way only of an exclusive one.
             for claim in [one for one in claims if one.exclusive or len(claims) == 1]:
-                lock, _ = await get(self._connection, claim.resource, until_s=until_s)
+                lock = await get(self._connection, claim.resource, until_s=until_s)
                 if lock is not None and lock.state in (GrantState.HELD, GrantState.ENDING):
                     error.holder = Holder(lock.owner, lock.token, lock.since_us)
                     error.resource = claim.resource
@@ -329,7 +329,7 @@ class Acquisition:
 
         for claim in self._request.claims:
             if claim.exclusive:
-                lock, _ = await get(self._connection, claim.resource, until_s=until_s)
+                lock = await get(self._connection, claim.resource, until_s=until_s)
                 return lock if lock is not None and is_ours(lock) else None
         # A GET shows only the oldest holder, and ours may be any.
         found, _ = await find_holders(

@@ -290,9 +290,7 @@ class LocalClient:
             page = await describe(connection, request, until_s=until_s)
             lock = next(iter(page.holders), None)
             if request.cursor or (lock is None and page.cursor):
-                lock, _ = await get(
-                    connection, request.resource, stale=request.stale, until_s=until_s
-                )
+                lock = await get(connection, request.resource, stale=request.stale, until_s=until_s)
             return GetResult(lock, page)
 
     async def leader(self, resource: str, caller: Caller, *, stale: bool) -> LeaderResult:

@@ -15,7 +15,6 @@ from msgspec import Struct
 from raftlock.gateways.local.deadline import Deadline
 from raftlock.gateways.local.errors import (
     InvalidCredentials,
-    LeaderTooOld,
     NotServed,
     refusal_of,
     renewal_refusal_of,
@@ -25,7 +24,6 @@ from raftlock.gateways.ports import LocalNode
 from raftlock_wire import quotas
 from raftlock_wire.answers import (
     Answer,
-    BadRequest,
     Goodbye,
     LeaseAnswer,
     LeaseState,
@@ -53,7 +51,6 @@ EVENTS_MAX = 64
 """Older events are dropped. A waiting acquire detects that and asks again, and a watch ends."""
 TOKEN_MARGIN_S = 0.5
 """This long before its token expires, a connection is no longer reused, and a wait on it ends."""
-UPGRADING = "this request needs a newer release on every node of the cluster; finish the upgrade"
 RETRIED = frozenset({int(Status.NO_QUORUM), int(Status.UNKNOWN), int(Status.OVERLOADED)})
 
 _HELLO_ID = 1
@@ -272,8 +269,6 @@ class LocalConnection:
                     attempts,
                     unknown and not final,
                 )
-                if _is_from_old_leader(reply):
-                    raise LeaderTooOld(unknown=unknown, why=UPGRADING)
                 if _is_over_rate(reply) and not (unknown or self.is_underway):
                     raise refusal_of(array)
                 if not _needs_retry(reply):
@@ -352,11 +347,6 @@ def attempt_timeout_s(now_s: float, until_s: float | None) -> float:
     )
 
 
-def _is_from_old_leader(reply: Reply) -> bool:
-    """Return whether the leader does not know the request's code or kind of list, although this node does."""
-    return reply.status is Status.BAD_REQUEST and reply.read(BadRequest).field in ("code", "by")
-
-
 def _is_over_rate(reply: Reply) -> bool:
     return reply.status is Status.OVERLOADED and reply.read(Overloaded).reason == quotas.RATE
 
@@ -377,10 +367,7 @@ def _why_not_taken(reply: Reply) -> tuple[str, int]:
     """Return the reason, and the milliseconds to wait before a retry."""
     if reply.status is Status.OVERLOADED:
         answer = reply.read(Overloaded)
-        why = (
-            UPGRADING if answer.reason == "version" else f"overloaded ({explained(answer.reason)})"
-        )
-        return why, answer.retry_after_ms
+        return f"overloaded ({explained(answer.reason)})", answer.retry_after_ms
     if reply.status is Status.NO_QUORUM:
         return reply.read(NoQuorum).why, 0
     return "this node is no longer the leader", 0

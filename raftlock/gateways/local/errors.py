@@ -39,10 +39,6 @@ class WaitUnconfirmed(NotServed):
     """The wait of an acquire with an idempotency key is over, but the cluster has not said how it ended."""
 
 
-class LeaderTooOld(NotServed):
-    """The leader runs a release that does not know the request."""
-
-
 class WatchClosed(Exception):
     """The node has ended a watch."""
 

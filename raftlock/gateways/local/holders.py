@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftlock.gateways.local.connection import LocalConnection
-from raftlock.gateways.local.errors import LeaderTooOld, NotServed
+from raftlock.gateways.local.errors import NotServed
 from raftlock.gateways.local.model import DescribeRequest, Description, LockInfo
 from raftlock_wire import answers
 from raftlock_wire.limits import LIST_PAGE_MAX
@@ -14,25 +14,19 @@ from raftlock_wire.status import Status
 
 async def get(
     connection: LocalConnection, resource: str, *, until_s: float | None, stale: bool = False
-) -> tuple[LockInfo | None, int]:
-    """Return the oldest holder without its claim, and how stale that may be."""
+) -> LockInfo | None:
+    """Return the oldest holder, without its claim."""
     reply = await connection.call(Op.GET, resource, stale, until_s=until_s)
     reply.expect(Status.OK)
-    found = reply.read(answers.LockFound)
-    info: Any = found.lock
-    return None if info is None else LockInfo.from_wire(info), found.age_ms
+    info: Any = reply.read(answers.LockFound).lock
+    return None if info is None else LockInfo.from_wire(info)
 
 
 async def describe(
     connection: LocalConnection, request: DescribeRequest, *, until_s: float | None
 ) -> Description:
     """Return one page, or raise `Refused` or `NotServed`."""
-    try:
-        reply = await connection.call(Op.DESCRIBE, *request, until_s=until_s)
-    except LeaderTooOld:
-        return Description.of_one(
-            *await get(connection, request.resource, stale=request.stale, until_s=until_s)
-        )
+    reply = await connection.call(Op.DESCRIBE, *request, until_s=until_s)
     reply.expect(Status.OK)
     return Description.from_wire(reply.read(answers.DescriptionWithKeys))
 

@@ -243,14 +243,6 @@ class Description(NamedTuple):
             etcd_keys=answer.etcd_keys,
         )
 
-    @classmethod
-    def of_one(cls, lock: LockInfo | None, age_ms: int) -> Self:
-        """Describe a name by a GET from a leader that has only exclusive locks."""
-        if lock is None:
-            return cls(0, 0, 0, 0, [], [], [], "", age_ms)
-        holder = lock._replace(offer=lock.state is GrantState.OFFERED)
-        return cls(1, 1, 1, lock.waiters, [holder], [], [], "", age_ms)
-
 
 class GetResult(NamedTuple):
     """The state of one name."""

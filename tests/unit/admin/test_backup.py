@@ -19,7 +19,7 @@ from raftlock.admin.backup.location import LocationError, locate
 from raftlock.admin.backup.restore import old_state
 from raftlock.admin.recover import CannotRecover, begin, read_old, refuse_for_us
 from raftlock.cli.main import main
-from raftlock.client import RaftlockError, Unavailable
+from raftlock.client import Unavailable
 from raftlock.client.backup import ATTEMPTS_MAX, read_backup
 from raftlock.client.errors import refusal
 from raftlock.server.config.access_file import read_access
@@ -262,8 +262,3 @@ def test_a_backup_begins_again_without_its_earlier_pages():
     assert Scripted(pages[0], EXPIRED, *pages[1:]).read().keys == ["b", "c"]
     with pytest.raises(Unavailable, match="interrupted 5 times"):
         Scripted(*[EXPIRED] * ATTEMPTS_MAX).read()
-
-
-def test_an_old_node_is_explained():
-    with pytest.raises(RaftlockError, match="upgrade every node"):
-        Scripted((Status.BAD_REQUEST, "code", "31 is not a known request")).read()

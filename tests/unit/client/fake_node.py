@@ -92,7 +92,7 @@ class Granting:
                 self._ttls_ms[request[3]] = request[4]
                 return (ok, True, self.rev, request[4])
             case Op.DESCRIBE:
-                return (int(Status.BAD_REQUEST), False, "code", "26 is not a known request")
+                return (ok, True, 0, 0, 0, 0, 0, (), "", ())
             case Op.GET:
                 return (int(Status.NOT_HELD), True, 0, None)
             case Op.LIST:

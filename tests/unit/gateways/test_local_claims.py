@@ -5,19 +5,16 @@ import pytest
 from raftlock.gateways.local import errors
 from raftlock.gateways.local.model import (
     Claim,
-    DescribeRequest,
     Grant,
-    ListRequest,
     MetadataRequest,
 )
-from raftlock_wire.messages import GrantState, ListBy
+from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import CALLER, described, info, order
 from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore, gateway, run
 
 SHARED = Claim("r", 1, 0)
 EXPIRED = (Status.SESSION_EXPIRED, True)
-UNKNOWN_CODE = (Status.BAD_REQUEST, False, "code", "24 is not a known request")
 
 
 def call(core, method, *arguments, **more):
@@ -58,20 +55,13 @@ def test_an_orphan_with_an_exclusive_claim_is_found_by_that_name():
     assert (core.names[2:], core.asked[-2][2]) == (["get", "release"], "r")
 
 
-@pytest.mark.parametrize("answer", [UNKNOWN_CODE, (Status.OVERLOADED, False, 100, "version")])
-def test_claims_during_an_upgrade_are_not_taken(answer):
-    with pytest.raises(errors.NotServed, match="finish the upgrade") as failed:
-        call(ScriptedCore(acquire_claims=[answer]), "acquire", order(SHARED), key=None)
+def test_claims_during_an_upgrade_are_not_taken():
+    core = ScriptedCore(acquire_claims=[(Status.OVERLOADED, False, 100, "version")])
+
+    with pytest.raises(errors.NotServed, match="all of its nodes are upgraded") as failed:
+        call(core, "acquire", order(SHARED), key=None)
 
     assert not failed.value.unknown
-
-
-def test_a_get_works_under_a_leader_without_describe():
-    core = ScriptedCore(describe=[UNKNOWN_CODE], get=[(Status.OK, True, 0, info(session=8))])
-
-    lock, page = call(core, "get", DescribeRequest("r", "", 10, False))
-
-    assert (lock.token, page.holders, page.holder_count) == (TOKEN, [lock], 1)
 
 
 @pytest.mark.parametrize(
@@ -82,13 +72,6 @@ def test_only_an_exclusive_holder_that_took_up_its_offer_leads(limit, offer, lea
     core = ScriptedCore(describe=[described(holder)])
 
     assert (call(core, "leader", "r", stale=False).leader is not None) == leads
-
-
-def test_a_list_that_the_leader_does_not_know_is_not_the_callers_mistake():
-    core = ScriptedCore(list=[(Status.BAD_REQUEST, False, "by", "3 is not from 0 to 2")])
-
-    with pytest.raises(errors.LeaderTooOld):
-        call(core, "list_locks", ListRequest(ListBy.HOLDERS_BY_PREFIX, "", "", 10, False))
 
 
 def test_a_change_of_metadata_gives_up_when_others_keep_taking_the_next_serial():

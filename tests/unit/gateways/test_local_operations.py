@@ -78,7 +78,7 @@ def outcome(name: str, *answers: tuple[Any, ...]) -> Any:
         (
             "describe",
             (*OK, 3, 0, 0, 0, 0, (), "", ()),
-            GetResult(None, Description.of_one(None, 3)),
+            GetResult(None, Description(0, 0, 0, 0, [], [], [], "", age_ms=3)),
         ),
         ("force_release", OK, ForceReleaseResult(5, ended=True)),
         ("force_release", NOT_HELD, ForceReleaseResult(5, ended=False)),

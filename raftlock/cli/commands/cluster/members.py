@@ -16,17 +16,14 @@ from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.shards.clients import from_each, shard_client, shard_clients
 from raftlock.cli.shards.option import shard_option
-from raftlock.cli.tls import tls
 from raftlock.client import (
     AsyncClient,
-    BadRequest,
     ChangeRefused,
     MemberInfo,
     Members,
     NodeIdentity,
     arguments,
 )
-from raftlock.client.values import node_identity
 from raftlock.server.config.addresses import split_advertised
 
 RETRY_EVERY_S = 0.2
@@ -336,20 +333,7 @@ async def _identify(client: AsyncClient, peer: str, timeout_s: float) -> NodeIde
             except ChangeRefused:
                 if time.monotonic() >= until:
                     raise
-            except BadRequest:
-                return await _identify_directly(peer, timeout_s)
             await asyncio.sleep(RETRY_EVERY_S)
-
-
-async def _identify_directly(peer: str, timeout_s: float) -> NodeIdentity:
-    """Ask the node itself, because the member runs an older release. With TLS, this needs a node's certificate."""
-    from raftlock.admin.bootstrap import BootstrapError, ask_node
-
-    try:
-        told = await asyncio.to_thread(ask_node, peer, wait_s=timeout_s, tls=tls())
-    except BootstrapError as error:
-        fail(str(error))
-    return node_identity(told._asdict())
 
 
 async def _promoted(

@@ -158,8 +158,6 @@ def error_of(refusal: Answer) -> RpcError:
             return _SHORTAGES.get(reason, Failure.TOO_MANY_REQUESTS).error()
         case KeyRejected():
             return Failure.INVALID_TOKEN.error()
-        case BadRequest(field="code"):
-            return Failure.NOT_UPGRADED.error()
         case BadRequest(field=field, problem=why):
             return RpcError(
                 Code.INTERNAL, f"raftlock: the node refused the request: {field}: {why}"
@@ -171,10 +169,6 @@ def error_of(refusal: Answer) -> RpcError:
 
 def is_transient(refusal: Answer) -> bool:
     """Return whether an attempt had no effect, for a reason that usually passes within moments."""
-    match refusal:
-        case Overloaded(reason=reason):
-            return reason in (QUEUE_FULL, OLD_VERSION, UNCONFIRMED, quotas.RATE)
-        case BadRequest(field=field):
-            # During an upgrade, the leader may be older than this node.
-            return field == "code"
+    if isinstance(refusal, Overloaded):
+        return refusal.reason in (QUEUE_FULL, OLD_VERSION, UNCONFIRMED, quotas.RATE)
     return refusal.status == Status.NO_QUORUM

@@ -11,7 +11,7 @@ from tests.unit.client.scripted import SECOND, SESSION, Scripted, info
 SHARED = (("r", 1, 0),)
 CYCLE = (("y", "me", "you", 9), ("x", "you", "me", 5))
 FORCING = (100, "me", "alice", "10.0.0.9:5", "stuck", 1_700_000_000_000_000)
-TOO_OLD = [(Status.OVERLOADED, 100, "version"), (Status.BAD_REQUEST, "code", "24 is not known")]
+NOT_UPGRADED = (Status.OVERLOADED, 100, "version")
 
 
 def asking(**fields):
@@ -38,26 +38,25 @@ def test_the_plain_request_is_used_whenever_it_says_everything(fields, op):
     assert client.ops() == [op]
 
 
-@pytest.mark.parametrize("refusal", TOO_OLD)
-def test_a_nested_exclusive_lock_works_on_an_older_cluster(refusal):
+def test_nested_acquire_is_retried_until_the_cluster_has_upgraded():
     client, wanted = asking(holding=(("x", 5),), wait_ms=1_000)
     first = client.take(Op.ACQUIRE_CLAIMS)
-    client.answer(first, *refusal, final=False)
-    second = client.take(Op.ACQUIRE)
+    client.answer(first, *NOT_UPGRADED, final=False)
+    client.wait(SECOND // 2)
+    second = client.take(Op.ACQUIRE_CLAIMS)
     client.answer(second, Status.OK, 0, 100, 1)
 
-    assert (second[2:5], wanted.handle.token) == (first[2:5], 100)
+    assert (second[2:], wanted.handle.token) == (first[2:], 100)
 
 
-@pytest.mark.parametrize("refusal", TOO_OLD)
-def test_a_shared_lock_on_an_older_cluster_says_what_is_missing(refusal):
+def test_a_shared_lock_on_an_older_cluster_says_what_is_missing():
     client, wanted = asking(claims=SHARED, limit_us=51 * SECOND)
-    client.answer(client.take(Op.ACQUIRE_CLAIMS), *refusal, final=False)
+    client.answer(client.take(Op.ACQUIRE_CLAIMS), *NOT_UPGRADED, final=False)
     client.wait(SECOND)
     client.answer(client.take(Op.CANCEL), Status.CANCELLED, 0, 0, 0)
 
     assert Op.ACQUIRE not in client.ops()
-    with pytest.raises(Unavailable, match="need every node to run a newer version"):
+    with pytest.raises(Unavailable, match="all of its nodes are upgraded"):
         check_taken(wanted.result)
 
 

@@ -10,7 +10,6 @@ from raftlock.client.core.watch import (
     BACKLOG_MAX,
     LEAVE_AFTER_US,
     SILENCE_US,
-    TOO_OLD,
     Subscription,
     WatchSession,
 )
@@ -183,7 +182,6 @@ def test_a_lost_right_ends_the_watch_after_its_backlog(node):
         ((Status.FORBIDDEN, "not yours"), Forbidden, "not yours", False),
         ((Status.QUOTA_EXCEEDED, "watches_per_connection", 1_024), QuotaExceeded, "1024", False),
         ((Status.QUOTA_EXCEEDED, "watches", 50_000), Unavailable, "50000 watches", True),
-        ((Status.BAD_REQUEST, "code", "unknown"), Unavailable, TOO_OLD, True),
         ((Status.NO_QUORUM, "no leader"), Unavailable, "no leader", True),
     ],
 )

@@ -2,18 +2,7 @@
 
 import { BadRequest, ClientClosed, Unavailable } from "./errors.js";
 import { limitOf, publicForcing, publicInfo } from "./infos.js";
-import {
-  forbidden,
-  isForbidden,
-  isTooNew,
-  Limits,
-  ListBy,
-  needsUpgrade,
-  Op,
-  State,
-  Status,
-  UPGRADE_NEEDED,
-} from "./wire/protocol.js";
+import { forbidden, isForbidden, Limits, ListBy, Op, Status } from "./wire/protocol.js";
 import { quotaError } from "./quotas.js";
 import { bool, checkRequest, int } from "./wire/requests.js";
 
@@ -24,19 +13,11 @@ import { bool, checkRequest, int } from "./wire/requests.js";
 
 /** What a caller calls the fields of a request. */
 const TYPED = { resource: "name" };
-/** A node from before claims has only exclusive locks. */
-const EXCLUSIVE = { claim_weight: 1, claim_limit: 1 };
-/** For each filter, its list and the one that such a node has instead. */
 const LISTS = {
-  prefix: [ListBy.HOLDERS_BY_PREFIX, ListBy.PREFIX],
-  owner: [ListBy.HOLDERS_BY_OWNER, ListBy.OWNER],
-  session: [ListBy.SESSION],
+  prefix: ListBy.HOLDERS_BY_PREFIX,
+  owner: ListBy.HOLDERS_BY_OWNER,
+  session: ListBy.SESSION,
 };
-
-/** The nodes are too old for a request. */
-class TooNew extends Unavailable {
-  name = Unavailable.name;
-}
 
 /**
  * The error for an answer that refuses any kind of request, or undefined.
@@ -45,7 +26,6 @@ class TooNew extends Unavailable {
  */
 export function refusalOf(answer) {
   if (!answer) return undefined;
-  if (isTooNew(answer)) return new TooNew(UPGRADE_NEEDED);
   if (answer.status === Status.BAD_REQUEST) return new BadRequest(answer.field, answer.problem);
   if (answer.status === Status.QUOTA_EXCEEDED) return quotaError(answer);
   return isForbidden(answer) ? forbidden(answer) : undefined;
@@ -89,8 +69,7 @@ async function askCluster(router, cluster, op, fields, { until, failure }) {
   if (refusal) throw refusal;
   if (answer?.final) return answer;
   if (router.closed) throw new ClientClosed("the client was closed during the call");
-  const why = needsUpgrade(last) ? UPGRADE_NEEDED : cluster.why(last);
-  throw quotaError(last) ?? new Unavailable(`${failure}: ${why}`);
+  throw quotaError(last) ?? new Unavailable(`${failure}: ${cluster.why(last)}`);
 }
 
 /**
@@ -108,30 +87,12 @@ export async function readName(client, name, { stale = false, maxEntries = Limit
   let cursor = "";
   do {
     const size = Math.min(maxEntries - infos.size, Limits.LIST_PAGE_MAX);
-    const page = await describePage(client, name, cursor, size, stale);
+    const page = await ask(client, Op.DESCRIBE, [name, cursor, size, stale]);
     totals ??= page;
     for (const info of page.infos) infos.set(`${info.session}:${info.slot}:${info.n}`, info);
     ({ cursor } = page);
   } while (cursor !== "" && infos.size < maxEntries);
-  const complete = cursor === "" && !totals.partial;
-  return { totals, infos: [...infos.values()], complete };
-}
-
-/**
- * @param {Client} client @param {string} name @param {string} cursor @param {number} size @param {boolean} stale
- * @returns {Promise<Record<string, any>>}
- */
-async function describePage(client, name, cursor, size, stale) {
-  try {
-    return await ask(client, Op.DESCRIBE, [name, cursor, size, stale]);
-  } catch (error) {
-    if (!(error instanceof TooNew) || cursor !== "") throw error;
-  }
-  const { info } = await ask(client, Op.GET, [name, stale]);
-  const infos = info ? [{ ...EXCLUSIVE, offer: info.state === State.OFFERED, ...info }] : [];
-  const [holders, waiters] = [infos.length, info?.waiters ?? 0];
-  const totals = { holders, weight: holders, limit: holders, waiters, forcings: [] };
-  return { ...totals, infos, cursor: "", partial: waiters > 0 };
+  return { totals, infos: [...infos.values()], complete: cursor === "" };
 }
 
 /**
@@ -168,7 +129,7 @@ export async function* list(client, options) {
   if (waiting && filter !== "owner")
     throw new BadRequest("waiting", "needs owner; get shows the waiters of a name");
 
-  const [by, older] = waiting ? [ListBy.WAITERS_BY_OWNER] : LISTS[filter];
+  const by = waiting ? ListBy.WAITERS_BY_OWNER : LISTS[filter];
   const typed = { what: filter, limit: "pageSize" };
   checkRequest([Op.LIST, 1, by, what, "", pageSize, stale], typed);
   const { router, only } = client;
@@ -180,21 +141,13 @@ export async function* list(client, options) {
 
   const listOf = async function* (/** @type {number} */ number) {
     let cursor = "";
-    const pages = async function* (/** @type {number} */ kind, implied = {}) {
-      do {
-        const patience = cursor === "" ? first : patienceOf(client);
-        const fields = [kind, what, cursor, pageSize, stale];
-        const answer = await ask(client, Op.LIST, fields, { typed, patience, where: () => number });
-        for (const info of answer.infos) yield publicInfo(Object.assign(info, implied));
-        ({ cursor } = answer);
-      } while (cursor !== "");
-    };
-    try {
-      yield* pages(by);
-    } catch (error) {
-      if (!(error instanceof TooNew) || older === undefined || cursor !== "") throw error;
-      yield* pages(older, EXCLUSIVE);
-    }
+    do {
+      const patience = cursor === "" ? first : patienceOf(client);
+      const fields = [by, what, cursor, pageSize, stale];
+      const answer = await ask(client, Op.LIST, fields, { typed, patience, where: () => number });
+      for (const info of answer.infos) yield publicInfo(info);
+      ({ cursor } = answer);
+    } while (cursor !== "");
   };
   yield* byName(numbers.map(listOf));
 }

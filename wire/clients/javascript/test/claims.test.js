@@ -2,11 +2,10 @@
 
 import assert from "node:assert/strict";
 import { BadRequest, NotAcquired, Unavailable } from "../src/index.js";
-import { Event, ListBy, Op, State, Status } from "../src/wire/protocol.js";
+import { Event, Op, State, Status } from "../src/wire/protocol.js";
 import { grantAll, ruled, settle, settled, thrown } from "./fake.js";
 
-const { OK, QUEUED, HELD, NOT_HELD, ENDING, OVERLOADED, BAD_REQUEST, SESSION_EXPIRED } = Status;
-const OLD_NODE = [BAD_REQUEST, false, "code", "24 is not a request"];
+const { OK, QUEUED, HELD, NOT_HELD, ENDING, OVERLOADED, SESSION_EXPIRED } = Status;
 const FORCING = [50, "me", "ops", "10.0.0.9:4000", "stuck\nagain", 1_000_000];
 
 /** An info of 19 elements, of the acquire in `slot` of session 7. */
@@ -92,24 +91,18 @@ ruled("a refusal says which name is in the way", async ({ node, clock, client })
   );
 });
 
-for (const refusal of [OLD_NODE, [OVERLOADED, false, 50, "version"]]) {
-  ruled(`before an upgrade (${refusal[3]}) only plain locks work, nested too`, async (it) => {
-    const { node, clock, client } = it;
-    grantAll(node);
-    node.script[Op.ACQUIRE_CLAIMS] = () => refusal;
-    const inner = () => client.withLock("y", { wait: 1_000 }, (lock) => lock.token);
-    const token = await settled(clock, client.withLock("x", {}, inner));
-    const error = await settled(clock, client.acquire("z", { shared: true }), 500);
+ruled("claims are retried until the cluster has upgraded", async ({ node, clock, client }) => {
+  const notUpgraded = [OVERLOADED, false, 50, "version"];
+  const answers = [notUpgraded, [OK, true, 0, 50, 1]];
+  grantAll(node);
+  node.script[Op.ACQUIRE_CLAIMS] = () => answers.shift() ?? notUpgraded;
+  const lock = await settled(clock, client.acquire("y", { shared: true }));
+  const error = await settled(clock, client.acquire("z", { shared: true }), 500);
 
-    assert.equal(token, 51);
-    assert.deepEqual(
-      node.asked(Op.ACQUIRE)[1].slice(0, 3),
-      node.asked(Op.ACQUIRE_CLAIMS)[0].slice(0, 3),
-    );
-    assert.ok(error instanceof Unavailable);
-    assert.match(error.message, /upgrade all of its nodes/);
-  });
-}
+  assert.equal(lock.token, 50);
+  assert.ok(error instanceof Unavailable);
+  assert.match(error.message, /upgrade all of its nodes/);
+});
 
 ruled("a shared grant that outlived its session is found on a later page", async (it) => {
   const { node, clock, client } = it;
@@ -265,22 +258,4 @@ ruled("get reads pages up to maxEntries, and shows a repeated waiter once", asyn
     [40, [40, 41], Infinity, [0]],
   );
   assert.deepEqual([all.complete, some.complete, some.queue, some.waiters], [true, false, [], 1]);
-});
-
-ruled("get and list work on a node from before claims", async ({ node, clock, client }) => {
-  const old = info(40).slice(0, 15);
-  node.script[Op.DESCRIBE] = () => OLD_NODE;
-  node.script[Op.GET] = () => [OK, true, 0, old];
-  node.script[Op.LIST] = (by) =>
-    by > ListBy.SESSION ? [BAD_REQUEST, false, "by", "not 0 to 2"] : [OK, true, 0, [old], ""];
-  const got = await settled(clock, client.get("x"));
-  const listed = await settled(clock, Array.fromAsync(client.list({ owner: "me" })));
-  const refused = await settled(clock, client.list({ owner: "me", waiting: true }).next());
-
-  assert.deepEqual([got.token, got.limit, got.waiters, got.complete], [40, 1, 1, false]);
-  assert.deepEqual(
-    listed.map(({ token, limit }) => [token, limit]),
-    [[40, 1]],
-  );
-  assert.match(String(refused), /^Unavailable: .*upgrade/);
 });

@@ -5,7 +5,7 @@ import { Forbidden, LockLost, OutcomeUnknown } from "../src/index.js";
 import { Event, Op, State, Status } from "../src/wire/protocol.js";
 import { grantAll, ruled, settle, settled, thrown } from "./fake.js";
 
-const { OK, HELD, NOT_HELD, ENDING, UNKNOWN, BAD_REQUEST } = Status;
+const { OK, HELD, NOT_HELD, ENDING, UNKNOWN, QUOTA_EXCEEDED } = Status;
 
 function change(kind, token, { offer = false, value = "v", limit = 1, state = 0 } = {}) {
   return [kind, "x", token, "ann", "", { value }, 1, limit, state, offer, 1, 9, token];
@@ -145,10 +145,10 @@ ruled(
 );
 
 ruled("a watch that no node accepts fails with the reason", async ({ node, clock, client }) => {
-  node.script[Op.WATCH] = () => [BAD_REQUEST, false, "code", "27 is not a request"];
+  node.script[Op.WATCH] = () => [QUOTA_EXCEEDED, false, "watches", 50_000];
   const error = await settled(clock, client.watch("x").next(), 200);
 
-  assert.match(String(error), /^Unavailable: cannot open a watch: fake:1: .*upgrade/);
+  assert.match(String(error), /^QuotaExceeded: cannot open a watch: the watches quota of 50000/);
   assert.deepEqual([clock.now() >= 5_000, client.router.first.feeds.cluster], [true, undefined]);
 });
 

@@ -19,11 +19,9 @@ import {
   isForbidden,
   Limits,
   nameOf,
-  needsUpgrade,
   Op,
   State,
   Status,
-  UPGRADE_NEEDED,
 } from "../wire/protocol.js";
 import { quotaError } from "../quotas.js";
 
@@ -69,10 +67,9 @@ export class Acquire {
     /** Any name identifies a grant (rule P3). */
     this.name = wish.claims[0].name;
     this.label = labelOf(wish.claims);
-    /** Whether a plain ACQUIRE asks for the same lock. */
-    this.plain = wish.claims.length === 1 && isExclusive(wish.claims[0]);
+    const isPlain = wish.claims.length === 1 && isExclusive(wish.claims[0]);
     /** @type {number} */
-    this.op = this.plain && wish.holding.length === 0 ? Op.ACQUIRE : Op.ACQUIRE_CLAIMS;
+    this.op = isPlain && wish.holding.length === 0 ? Op.ACQUIRE : Op.ACQUIRE_CLAIMS;
     this.limit = limit;
     this.stopping = new AbortController();
     setMaxListeners(0, this.stopping.signal);
@@ -189,19 +186,14 @@ export class Acquire {
     const terms = [owner, ttl, wait, metadata];
     const fields =
       this.op === Op.ACQUIRE ? [this.name, ...terms] : [wireClaims(claims), ...terms, holding];
-    // Nested exclusive locks keep working during a rolling upgrade, without deadlock detection.
-    const fallsBack = (/** @type {Answer | undefined} */ answer) =>
-      this.plain && this.op !== Op.ACQUIRE && needsUpgrade(answer);
     const asked = await this.cluster.ask(this.op, [...this.key, ...fields], {
       until: this.limit,
       session: this.session,
       signals: [this.stopping.signal],
-      settles: (answer) => answer.status === Status.QUEUED || fallsBack(answer),
+      settles: (answer) => answer.status === Status.QUEUED,
     });
     this.attempts += asked.attempts;
-    if (!fallsBack(asked.answer)) return asked;
-    this.op = Op.ACQUIRE;
-    return this.#ask();
+    return asked;
   }
 
   /** @param {import("../errors.js").DeadlockStep[]} cycle @returns {Outcome} */
@@ -220,9 +212,7 @@ export class Acquire {
     const nothingLeft = this.attempts === 0 || (this.attempts === 1 && refused);
     const why = this.cluster.why(last, last?.why ?? last?.reason ?? last?.problem);
     const error =
-      this.stopReason ??
-      quotaError(last, this.label) ??
-      new Unavailable(`${this.label}: ${needsUpgrade(last) ? UPGRADE_NEEDED : why}`);
+      this.stopReason ?? quotaError(last, this.label) ?? new Unavailable(`${this.label}: ${why}`);
     return nothingLeft ? { refused: error } : { cancel: error };
   }
 
@@ -254,7 +244,6 @@ export class Acquire {
   /** @param {Answer} answer @returns {Error} */
   #error(answer) {
     const { status, field, problem, why } = answer;
-    if (needsUpgrade({ status, field })) return new Unavailable(`${this.label}: ${UPGRADE_NEEDED}`);
     if (status === Status.BAD_REQUEST) return new BadRequest(field, problem);
     if (isForbidden({ status })) return forbidden({ status, why });
     const overQuota = quotaError(answer, this.label);

@@ -19,9 +19,15 @@ const MOVE_MS_MAX = 30_000;
 const DIALS_BEFORE_REFETCH = 3;
 const OTHER_SHARD = "other shard";
 const NOT_FORMED = "its set of shards has not formed yet; every shard must be running";
-const UNCONFIRMED =
-  "all its nodes have restarted, and no other shard has confirmed that it was not replaced meanwhile. " +
-  "Start the other shards, or see `raftlock shards confirm`";
+/** Explanations of reasons of OVERLOADED. */
+const OVERLOADS = new Map([
+  ["version", "the cluster does not support this yet: upgrade all of its nodes"],
+  [
+    "unconfirmed",
+    "all its nodes have restarted, and no other shard has confirmed that it was not replaced meanwhile. " +
+      "Start the other shards, or see `raftlock shards confirm`",
+  ],
+]);
 
 /**
  * @typedef {import("../wire/frames.js").Answer} Answer
@@ -156,7 +162,7 @@ export class Cluster {
    */
   why(last, known) {
     const unformed = this.route.clusterId === "" || last?.reason === "shards";
-    const better = last?.reason === "unconfirmed" ? UNCONFIRMED : known;
+    const better = OVERLOADS.get(last?.reason) ?? known;
     const why = unformed ? NOT_FORMED : (better ?? (this.trouble || "no response"));
     return this.routes.isSharded ? `shard ${this.route.number}: ${why}` : why;
   }

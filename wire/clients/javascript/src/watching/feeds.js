@@ -5,7 +5,7 @@
 
 import { Backoff } from "../clock.js";
 import { Forbidden, Unavailable } from "../errors.js";
-import { Event, isTooNew, Op, Status } from "../wire/protocol.js";
+import { Event, Op, Status } from "../wire/protocol.js";
 import { refusalOf } from "../queries.js";
 import { quotaError } from "../quotas.js";
 
@@ -124,8 +124,8 @@ export class Feeds {
       if (answer?.status === Status.OK) return feed;
       this.forget(feed);
       const refusal = refusalOf(answer);
-      // Another node may be newer, or have room.
-      if (refusal && connection && (isTooNew(answer) || answer?.quota === "watches"))
+      // Another node may have room.
+      if (refusal && connection && answer?.quota === "watches")
         cluster.abandon(connection, refusal.message);
       else if (refusal) throw refusal;
       const pause = Math.max(pauses.next(), answer?.retry_after_ms ?? 0);

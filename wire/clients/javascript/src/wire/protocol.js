@@ -338,28 +338,6 @@ export function isForbidden({ status }) {
 }
 
 /**
- * Is it how a node refuses a request, or a kind of list, that was added after its release?
- *
- * @param {{status: number, field?: string} | undefined} answer
- */
-export function isTooNew(answer) {
-  return (
-    answer?.status === Status.BAD_REQUEST && (answer.field === "code" || answer.field === "by")
-  );
-}
-
-/**
- * Is it a refusal that lasts until every node of the cluster is upgraded?
- *
- * @param {{status: number, field?: string, reason?: string} | undefined} answer
- */
-export function needsUpgrade(answer) {
-  return isTooNew(answer) || (answer?.status === Status.OVERLOADED && answer.reason === "version");
-}
-
-export const UPGRADE_NEEDED = "the cluster does not support this yet: upgrade all of its nodes";
-
-/**
  * The error for an answer of which `isForbidden` is true.
  *
  * @param {{status: number, why?: string}} answer
