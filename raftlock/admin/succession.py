@@ -60,16 +60,16 @@ def check_stopped(nodes: Sequence[OldNode], tls: ssl.SSLContext | None) -> None:
     Silence proves nothing, so this only catches the shard that an operator has forgotten.
     """
     with ThreadPoolExecutor(CONNECTIONS_MAX) as pool:
-        signs = list(pool.map(lambda node: _sign_of_life(node, tls), nodes))
-    if any(signs):
+        reasons = list(pool.map(lambda node: _why_running(node, tls), nodes))
+    if any(reasons):
         raise CannotRecover(
-            "".join(f"{sign}\n" for sign in signs if sign)
+            "".join(f"{reason}\n" for reason in reasons if reason)
             + "Stop the old nodes first: one that still runs could grant the same locks and tokens as the new one. "
             "If you are sure that they have stopped, or no real client will use the new node, give --assume-stopped"
         )
 
 
-def _sign_of_life(node: OldNode, tls: ssl.SSLContext | None) -> str:
+def _why_running(node: OldNode, tls: ssl.SSLContext | None) -> str:
     """Return why the node may be running, or "" if its address is silent or another's."""
     address = node.peer_address
     try:

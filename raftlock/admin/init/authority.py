@@ -73,11 +73,11 @@ def issue(authority: Issued, name: str, *, days: int, hosts: Iterable[str] = ())
     expiry = min(
         datetime.now(UTC) + timedelta(days=days), authority.certificate.not_valid_after_utc
     )
-    signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key())
+    issuer_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key())
     builder = (
         _builder(_name(name), key, expiry, is_ca=False)
         .issuer_name(authority.certificate.subject)
-        .add_extension(signer, critical=False)
+        .add_extension(issuer_key_id, critical=False)
     )
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if names := [_alternative_name(host) for host in dict.fromkeys(hosts)]:

@@ -41,10 +41,10 @@ def _why_not_formed(found: Survey, shard: ShardNodes) -> str:
 
 def notes_on_others(found: Survey) -> list[str]:
     """Return a warning for each endpoint that answers, but is not part of the set."""
-    strangers = found.strangers()
+    foreign_endpoints = found.foreign_endpoints()
     return [
         f"{at} belongs to another cluster or set, which can grant the same locks"
-        if at in strangers
+        if at in foreign_endpoints
         else f"{at} is not part of the set: its cluster wants to be shard {status.shard} of {status.shard_count}"
         for at, status in statuses_in(found.others).items()
     ]

@@ -68,7 +68,7 @@ class Survey:
         found = statuses_in(self.others).items()
         return {at: s for at, s in found if (s.set_id, s.shard_count, s.shard) == wanted}
 
-    def strangers(self) -> list[str]:
+    def foreign_endpoints(self) -> list[str]:
         """Return the endpoints that serve locks of another cluster or set."""
         found = statuses_in(self.others).items()
         return [at for at, s in found if s.shard_count < 2 or s.set_id not in ("", self.set_id)]
@@ -77,7 +77,7 @@ class Survey:
         """Exit if the endpoints belong to different sets or unsharded clusters, which must not be shown as one."""
         ours = {at: s for shard in self.shards for at, s in shard.statuses.items()}
         first = next(iter(ours), "")
-        others = self.strangers()
+        others = self.foreign_endpoints()
         if not self.is_sharded:
             others = [at for at, s in ours.items() if s.cluster_id != ours[first].cluster_id]
         if others:

@@ -17,8 +17,8 @@ from typing import NamedTuple
 KILL_WAIT_S = 2.0
 """How long killed processes may take to go. One in uninterruptible I/O can take for ever."""
 _KILL_PAUSE_S = 0.002
-_CHASE_S = 0.01
-_CHASED_PIDS = 4
+_NEW_CHILDREN_S = 0.01
+_NEWEST_PIDS = 4
 _STAT_SIZE_MAX = 4_096
 
 
@@ -155,17 +155,17 @@ class ProcessTree:
             if not (killed or self.group) or time.monotonic() >= until:
                 return left
             if any(process.zombie for process in killed) and _has_proc():
-                self._chase(spare)
+                self._kill_new_children(spare)
             time.sleep(_KILL_PAUSE_S)
 
-    def _chase(self, spare: Callable[[Process], bool]) -> None:
+    def _kill_new_children(self, spare: Callable[[Process], bool]) -> None:
         """Kill new children as they are adopted. A chain in which each process forks and exits outruns a full scan."""
-        until = time.monotonic() + _CHASE_S
+        until = time.monotonic() + _NEW_CHILDREN_S
         while time.monotonic() < until:
             try:
                 newest = int(_read("/proc/loadavg").split()[-1])
             except OSError:
                 return
-            for child in filter(None, map(_read_stat, range(newest, newest - _CHASED_PIDS, -1))):
+            for child in filter(None, map(_read_stat, range(newest, newest - _NEWEST_PIDS, -1))):
                 if child.parent == os.getpid() and not (child.pid in self.excluded or spare(child)):
                     send(child.pid, signal.SIGKILL)

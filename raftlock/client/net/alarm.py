@@ -29,7 +29,7 @@ class Alarm:
         at_s = loop.time() + delay_s
         if self._timer is None or at_s < self._at_s:
             self.cancel()
-            self._timer, self._at_s = loop.call_at(at_s, self._rang), at_s
+            self._timer, self._at_s = loop.call_at(at_s, self._on_timer), at_s
         return at_s
 
     def cancel(self) -> None:
@@ -38,6 +38,6 @@ class Alarm:
             self._timer.cancel()
             self._timer = None
 
-    def _rang(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._ring()

@@ -54,7 +54,7 @@ class Connection(asyncio.Protocol):
         """With `cluster_id`, a node of another cluster refuses the hello."""
         loop = asyncio.get_running_loop()
         self.received = received
-        self.on_stir: Callable[[], None] | None = None
+        self.on_activity: Callable[[], None] | None = None
         """Is called once, when data next arrives or the connection is lost."""
         self._greeting = ClientSession.hello("raftlock-python", access_key, cluster_id)
         self._buffer = bytearray()
@@ -75,7 +75,7 @@ class Connection(asyncio.Protocol):
         self._transport = None
         if not self.lost.done():
             self.lost.set_result(None)
-        self._stir()
+        self._notify_activity()
         if not self.hello.done():
             self.hello.set_exception(exc or ConnectionResetError("the node closed the connection"))
             # Nobody waits for it if the attempt was cancelled, and asyncio would log that.
@@ -83,7 +83,7 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Handle the complete frames, and buffer the rest."""
-        self._stir()
+        self._notify_activity()
         buffer = self._buffer
         buffer += data
         start = 0
@@ -101,10 +101,10 @@ class Connection(asyncio.Protocol):
             start = after
         del buffer[:start]
 
-    def _stir(self) -> None:
-        if (on_stir := self.on_stir) is not None:
-            self.on_stir = None
-            on_stir()
+    def _notify_activity(self) -> None:
+        if (on_activity := self.on_activity) is not None:
+            self.on_activity = None
+            on_activity()
 
     @property
     def partial_size(self) -> int:

@@ -45,7 +45,7 @@ class Credential:
         self._asking: asyncio.Task[None] | None = None
         self._latest: str | None = None
         """What the function last returned."""
-        self.trouble = ""
+        self.last_error = ""
         """Why the function has given no key, or ""."""
 
     @property
@@ -109,12 +109,12 @@ class Credential:
         return self._asking
 
     async def _call(self, source: Callable[[], str | Awaitable[str]]) -> None:
-        self.trouble = self.trouble or "the access_key function has not returned yet"
+        self.last_error = self.last_error or "the access_key function has not returned yet"
         try:
             async with asyncio.timeout(ASK_TIMEOUT_S):
                 result = await in_thread(source, THREAD_NAME)
                 key = await result if isinstance(result, Awaitable) else result
-            self._latest, self.trouble = checked(key, "its result"), ""
+            self._latest, self.last_error = checked(key, "its result"), ""
         except Exception as error:  # noqa: BLE001 - the caller's code must not end the renewals
-            self.trouble = f"the access_key function failed: {type(error).__name__}: {error}"
+            self.last_error = f"the access_key function failed: {type(error).__name__}: {error}"
         self._askable_s = _now_s() + ASK_PAUSE_S

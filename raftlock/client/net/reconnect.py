@@ -212,7 +212,7 @@ class Link:
         async with self._suspect.while_silent(wire, asking.silence_us(client_now_us()) / 1e6):
             node = await self._connect(None, node.endpoint)
         if self.wire is None:
-            self.wire = self._suspect.acquit()
+            self.wire = self._suspect.take()
             self.failures.pop(node.endpoint, None)
             asking.arriving(client_now_us())
         else:
@@ -324,8 +324,8 @@ class Link:
         while True:
             key = await self.credential.current()
             self.failures.pop(_NO_KEY, None)
-            if self.credential.trouble:
-                self.failures[_NO_KEY] = self.credential.trouble
+            if self.credential.last_error:
+                self.failures[_NO_KEY] = self.credential.last_error
             if not self.credential.is_missing:
                 return key
             await asyncio.sleep(CHECK_INTERVAL_S)
@@ -364,7 +364,7 @@ class Link:
                     await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
                     answer = await wire.hello
                 check_hello(answer)
-                await self._quiet()
+                await self._wait_until_idle()
                 self._abort()
                 self._adopt(wire, key, answer)
             except OSError, WireError, Unavailable, Unauthenticated:
@@ -375,7 +375,7 @@ class Link:
                     wire.close()
                     wire.abort()
 
-    async def _quiet(self) -> None:
+    async def _wait_until_idle(self) -> None:
         """Wait briefly until no request would have to be repeated on another connection."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(QUIET_WAIT_S):
@@ -397,8 +397,8 @@ class Link:
         self._failed_count += 1
         untried = self._address_count(self._preferred()) - self._failed_count
         if untried == 0 or (untried < 0 and rejected):
-            trouble = (self.credential.trouble,) if self.credential.trouble else ()
-            error = Unauthenticated(Status.UNAUTHENTICATED, self._rejection + trouble)
+            fetch_error = (self.credential.last_error,) if self.credential.last_error else ()
+            error = Unauthenticated(Status.UNAUTHENTICATED, self._rejection + fetch_error)
             self._core.rejected(error, client_now_us())
             self._guide.rejected(error)
             self.flush()
@@ -461,7 +461,7 @@ class Link:
         if asking.awaits_answer:
             asking.hold_back(holds=True)
             try:
-                await self._quiet()
+                await self._wait_until_idle()
             finally:
                 asking.hold_back(holds=False)
                 self.flush()

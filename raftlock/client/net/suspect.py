@@ -33,20 +33,20 @@ class Suspect:
     async def while_silent(self, wire: Connection, silent_s: float) -> AsyncIterator[None]:
         """Run a search for another node. Cancel it if this connection receives data or is lost."""
 
-        def stirred() -> None:
+        def on_activity() -> None:
             self._note_delay(wire, self._silent_since)
             search.reschedule(0)
 
         self.wire, self._silent_since = wire, asyncio.get_running_loop().time() - silent_s
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None) as search:
-                wire.on_stir = stirred
+                wire.on_activity = on_activity
                 try:
                     yield
                 finally:
-                    wire.on_stir = None
+                    wire.on_activity = None
 
-    def acquit(self) -> Connection:
+    def take(self) -> Connection:
         """Return the connection for further use."""
         wire, self.wire = self.wire, None
         assert wire is not None
@@ -54,8 +54,9 @@ class Suspect:
 
     def replaced(self, received: Callable[[bytes], None]) -> None:
         """Pass the connection's frames to `received` from now on, and close it soon."""
-        wire = self.acquit()
-        wire.received, wire.on_stir = received, partial(self._note_delay, wire, self._silent_since)
+        wire = self.take()
+        wire.received = received
+        wire.on_activity = partial(self._note_delay, wire, self._silent_since)
         self._lingering[wire] = asyncio.get_running_loop().call_later(LINGER_S, self._drop, wire)
 
     def close(self) -> None:
@@ -63,7 +64,7 @@ class Suspect:
         for wire in list(self._lingering):
             self._drop(wire)
         if self.wire is not None:
-            self.acquit().abort()
+            self.take().abort()
 
     def _drop(self, wire: Connection) -> None:
         self._lingering.pop(wire).cancel()

@@ -48,7 +48,7 @@ class Lines:
             line.link.start()
         return self.by_shard[shard]
 
-    def tidy(self, line: Line) -> None:
+    def flush_or_close(self, line: Line) -> None:
         """Disconnect a line if it has no watch left, or else send what it has queued."""
         if self.by_shard.get(line.link.shard) is not line:
             return
@@ -193,7 +193,7 @@ class Feed:
     def _drop(self, part: Part) -> None:
         part.on_ready = lambda: None
         part.line.core.unwatch(part, client_now_us())
-        self._lines.tidy(part.line)
+        self._lines.flush_or_close(part.line)
 
     def _drop_parts(self) -> None:
         parts, self._parts = self._parts, []

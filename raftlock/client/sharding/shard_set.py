@@ -53,7 +53,7 @@ class ShardSet:
         self._surveying: asyncio.Task[None] | None = None
         self._pause_s = SURVEY_PAUSE_MIN_S
         self._next_survey_s = -math.inf
-        self._learnt_s = asyncio.get_running_loop().time()
+        self._refreshed_s = asyncio.get_running_loop().time()
 
     def shard_of(self, name: str) -> int:
         """Return the number of a name's shard."""
@@ -76,7 +76,7 @@ class ShardSet:
     def _learn(self, report: Report) -> None:
         if report.map is not None and self.directory.is_same_set(report.map):
             self.directory.learn(report.map, report.endpoint)
-            self._learnt_s = asyncio.get_running_loop().time()
+            self._refreshed_s = asyncio.get_running_loop().time()
             for link in self._links:
                 link.leave_unless(self.directory.routes[link.shard].cluster_id)
 
@@ -91,7 +91,7 @@ class ShardSet:
 
     async def refresh(self, key: str | None, timeout_s: float, *, force: bool = False) -> None:
         """Fetch the map unless it is fresh. If no node answers in time, the old one stays."""
-        if force or asyncio.get_running_loop().time() >= self._learnt_s + FRESH_S:
+        if force or asyncio.get_running_loop().time() >= self._refreshed_s + FRESH_S:
             await asyncio.wait(
                 {self._start_survey(self.directory.sources(), key)}, timeout=timeout_s
             )

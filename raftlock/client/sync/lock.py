@@ -36,7 +36,7 @@ class _Loss:
             self._listeners.append(listener)
             return True
 
-    def happened(self, lock: Lock) -> None:
+    def notify(self, lock: Lock) -> None:
         """Notify the listeners. Called on the loop."""
         del lock
         with self._mutex:
@@ -61,7 +61,7 @@ class SyncLock:
         self._pid = engine.pid
         self._loss = _Loss(engine.callbacks)
         self._entered = False
-        lock.on_lost(self._loss.happened)
+        lock.on_lost(self._loss.notify)
 
     def __enter__(self) -> Self:
         if self._entered:

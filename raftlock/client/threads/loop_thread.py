@@ -116,7 +116,7 @@ class LoopThread:
             while not call.done.wait(WAIT_SLICE_S):
                 if not self._alive and not call.done.is_set():
                     raise ClientClosed("the client is closed")
-                self._remind()
+                self._wake_if_posted()
             if call.wake_next is not None:
                 call.wake_next()
             waited = True
@@ -151,7 +151,7 @@ class LoopThread:
             except BaseException:
                 # A signal handler raised, perhaps before the wake-up that other threads rely on.
                 self._woken = False
-                self._remind()
+                self._wake_if_posted()
                 raise
 
     def _wake(self) -> None:
@@ -160,7 +160,7 @@ class LoopThread:
         except RuntimeError as error:
             raise ClientClosed("the client is closed") from error
 
-    def _remind(self) -> None:
+    def _wake_if_posted(self) -> None:
         """Wake the loop for what is still posted, whatever `_woken` says.
 
         A signal handler or a finalizer may be waiting for the loop in the middle of a `post`.
@@ -176,7 +176,7 @@ class LoopThread:
             for _ in range(len(self._posted)):
                 self._posted.popleft()()
         except BaseException:
-            self._remind()
+            self._wake_if_posted()
             raise
 
     def stop(self) -> None:
@@ -186,7 +186,7 @@ class LoopThread:
     def wait_for(self, latch: Latch) -> None:
         """Wait until the loop sets a latch or ends, unless the caller may not block."""
         while can_wait() and self._alive and not latch.wait(WAIT_SLICE_S):
-            self._remind()
+            self._wake_if_posted()
 
     def join(self) -> None:
         """Wait for the thread to end, unless the caller may not block."""

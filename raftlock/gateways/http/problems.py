@@ -118,7 +118,7 @@ def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
             kind = "unknown" if error.unknown else "unavailable"
             return Problem(kind, detail, retry_after_ms=error.retry_after_ms)
         case errors.Contended():
-            return Problem(error.code, detail, **_in_the_way(error))
+            return Problem(error.code, detail, **_holder_fields(error))
         case errors.NotHeld():
             forced = views.if_forced(error.forcing)
             return Problem(error.code, detail, currentToken=error.current_token or None, **forced)
@@ -137,7 +137,7 @@ def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
             return Problem(error.code, detail)
 
 
-def _in_the_way(error: errors.Contended) -> dict[str, Any]:
+def _holder_fields(error: errors.Contended) -> dict[str, Any]:
     found: dict[str, Any] = {} if error.resource is None else {"resourceId": error.resource}
     if (holder := error.holder) is not None:
         found["holder"] = {

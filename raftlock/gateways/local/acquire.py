@@ -86,7 +86,7 @@ class Acquisition:
         try:
             lease = await self._acquire()
         except WaitTimedOut as error:
-            await self._blame(error)
+            await self._add_holder(error)
             raise
         except NotServed as error:
             if error.unknown or not self._in_log or not self.unresolved:
@@ -278,7 +278,7 @@ class Acquisition:
             and reply.read(answers.SessionAlive).count == self._event_count
         )
 
-    async def _blame(self, error: WaitTimedOut) -> None:
+    async def _add_holder(self, error: WaitTimedOut) -> None:
         """Add a holder that is in the way, if there is one and the cluster answers quickly."""
         claims = self._request.claims
         until_s = self._clock() + HOLDER_LOOKUP_S

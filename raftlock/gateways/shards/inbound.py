@@ -65,7 +65,7 @@ class Channel:
         "_link",
         "_number",
         "_paused_frames",
-        "_told",
+        "_sent_principal",
         "address",
         "principal",
         "tag",
@@ -76,15 +76,15 @@ class Channel:
         self._link = of
         self._number = opened.channel
         self.address = opened.address
-        self.principal = self._told = opened.principal
+        self.principal = self._sent_principal = opened.principal
         self.wanted = True
         self._paused_frames = 0
         self.tag = 0
 
     def send(self, payload: bytes) -> None:
         """Send a frame to the caller."""
-        if self.principal != self._told:
-            self._told = self.principal
+        if self.principal != self._sent_principal:
+            self._sent_principal = self.principal
             self._link.batcher.put(Named(self._number, self.principal))
         self._link.batcher.put(Data(self._number, payload))
 

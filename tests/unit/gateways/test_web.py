@@ -153,7 +153,7 @@ async def test_a_search_goes_backwards_over_refreshes_and_finds_each_record_once
     visit = SimpleNamespace(status={}, reads_all=False)
     found = history.Search("a", LongLog.LAST - 16)
 
-    while found.goes_on:
+    while found.is_running:
         log.left = 3
         await found.read_newer(visit, log)
         await found.read_older(visit, log)

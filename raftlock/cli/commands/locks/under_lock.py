@@ -121,13 +121,13 @@ def _report(ended: Ended) -> None:
         fate = f"could not kill {_some(outcome.survivors)}: still running, without the lock"
     if outcome.lost:
         how = f"lost, {forcing};" if forcing else "lost or about to expire:"
-        told = {} if forcing is None else {"forcing": forcing._asdict()}
+        details = {} if forcing is None else {"forcing": forcing._asdict()}
         fail(
             f"the lock {named(names)} was {how} {fate}",
             EXIT_LOST,
             answered=False,
             status="LOST",
-            **told,
+            **details,
         )
     if forcing is not None:
         warn(

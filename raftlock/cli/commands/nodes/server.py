@@ -153,8 +153,8 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     for problem in _jwks_problems(config, urls=True) if config.access else ():
         warn(problem)
     for name, near in unread(os.environ):
-        meant = f"; did you mean {near}?" if near else ""
-        warn(f"unknown environment variable {name}{meant}")
+        suggestion = f"; did you mean {near}?" if near else ""
+        warn(f"unknown environment variable {name}{suggestion}")
     values = {setting.name: getattr(config, setting.name) for setting in SETTINGS}
     values["data_dir"] = str(values["data_dir"])
     emit(as_json, values, "\n".join(f"{name} = {value!r}" for name, value in values.items()))

@@ -44,7 +44,7 @@ class AuthorityFilter:
             if kind == _HEADERS and size <= _FRAME_SIZE_MAX:
                 if start + size > len(held):
                     break
-                held[start : start + size] = self._mended(held[start : start + size], flags)
+                held[start : start + size] = self._rewritten(held[start : start + size], flags)
             at = start + size
         ready_size = len(held) if self._is_sound else min(at, len(held))
         self._passing_size = at - ready_size
@@ -52,7 +52,7 @@ class AuthorityFilter:
         del held[:ready_size]
         return ready
 
-    def _mended(self, payload: bytearray, flags: int) -> bytearray:
+    def _rewritten(self, payload: bytearray, flags: int) -> bytearray:
         first = bool(flags & _PADDED) + _PRIORITY_SIZE * bool(flags & _PRIORITY)
         value = _authority_in(payload, first)
         if not self._is_odd:

@@ -121,7 +121,7 @@ class ElectionService:
     async def observe(self, call: Call, stream: _Observed) -> None:
         """Send the present leader, and then each new leader or value."""
         request = await anext(aiter(stream), None) or pb.LeaderRequest()
-        query, told = owner_of(request.name), 0
+        query, sent_revision = owner_of(request.name), 0
         check(query.key)
         while True:
             answer = await self._upstream.read(call, query, Retry.ENDLESS)
@@ -136,24 +136,24 @@ class ElectionService:
                 # There was no key, so the first event creates the leader's.
                 leader = events[0].kv
                 revision = leader.mod_revision
-            if leader.mod_revision != told:
+            if leader.mod_revision != sent_revision:
                 await stream.send(self._leader_is(leader, revision))
-            told = await self._follow(call, stream, leader, revision)
+            sent_revision = await self._follow(call, stream, leader, revision)
 
     async def _follow(self, call: Call, stream: _Observed, leader: KeyValue, revision: int) -> int:
         """Send a leader's new values, and return the mod_revision of its last one if it still leads.
 
         It returns when the key is deleted, or when the watch is compacted.
         """
-        told = leader.mod_revision
+        sent_revision = leader.mod_revision
         with KeyWatch(self._upstream, call, leader.key, b"", revision + 1) as watch:
             while events := (await watch.next()).watched.events:
                 for event in events:
                     if not event.kv.version:
                         return 0
-                    told = event.kv.mod_revision
-                    await stream.send(self._leader_is(event.kv, told))
-        return told
+                    sent_revision = event.kv.mod_revision
+                    await stream.send(self._leader_is(event.kv, sent_revision))
+        return sent_revision
 
     def _leader_is(self, kv: KeyValue, revision: int) -> pb.LeaderResponse:
         response = pb.LeaderResponse(header=self._headers.at(revision))

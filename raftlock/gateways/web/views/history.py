@@ -54,7 +54,7 @@ class Search:
         return len(self.rows) >= ROWS_MAX
 
     @property
-    def goes_on(self) -> bool:
+    def is_running(self) -> bool:
         """Return whether later refreshes will read older records."""
         is_over = self.is_whole or self.is_full or self.is_behind
         return not is_over and self._older_reads < OLDER_READS_MAX
@@ -74,7 +74,7 @@ class Search:
         oldest_index = visit.status.get("audit_first_index", 1)
         first = self.first
         self.is_whole = first <= oldest_index
-        while self.goes_on and budget.allows:
+        while self.is_running and budget.allows:
             if self._older_next is None:
                 self._older_from = max(oldest_index, self.first - self._stretch)
                 self._older_next = (self._older_from, 0)

@@ -132,7 +132,7 @@ export class Cluster {
     this.moveAt = 0;
     this.movePause = MOVE_MS_MIN;
     /** The last reason why a node could not be used, for people. */
-    this.trouble = "";
+    this.lastError = "";
     this.rejecting = sharedController();
   }
 
@@ -163,7 +163,7 @@ export class Cluster {
   why(last, known) {
     const unformed = this.route.clusterId === "" || last?.reason === "shards";
     const better = OVERLOADS.get(last?.reason) ?? known;
-    const why = unformed ? NOT_FORMED : (better ?? (this.trouble || "no response"));
+    const why = unformed ? NOT_FORMED : (better ?? (this.lastError || "no response"));
     return this.routes.isSharded ? `shard ${this.route.number}: ${why}` : why;
   }
 
@@ -287,7 +287,7 @@ export class Cluster {
   /** Go on to another node, unless that has happened. @param {Connection} connection @param {string} why */
   abandon(connection, why) {
     if (this.current !== connection) return;
-    this.trouble = `${connection.address}: ${why}`;
+    this.lastError = `${connection.address}: ${why}`;
     this.#retire(connection);
   }
 
@@ -328,7 +328,7 @@ export class Cluster {
     const { credential } = this;
     while (!this.closed && !this.current) {
       if (credential.isStale && !(await credential.update())) {
-        this.trouble = credential.trouble;
+        this.lastError = credential.lastError;
         await this.clock.sleep(this.pauses.next(), this.closing.signal);
         continue;
       }
@@ -394,7 +394,7 @@ export class Cluster {
       onClose: (/** @type {Connection} */ ended) => {
         this.open.delete(ended);
         if (this.current !== ended) return;
-        this.trouble = `${ended.address}: ${ended.why}`;
+        this.lastError = `${ended.address}: ${ended.why}`;
         this.#leave();
       },
     };
@@ -416,7 +416,7 @@ export class Cluster {
   async #dial(address, accessKey = this.credential.key) {
     const connection = this.#openTo(address);
     if (connection instanceof Error) {
-      this.trouble = `${address}: ${connection.message}`;
+      this.lastError = `${address}: ${connection.message}`;
       return undefined;
     }
     try {
@@ -428,15 +428,15 @@ export class Cluster {
     } catch (error) {
       if (!(error instanceof RaftlockError)) throw error;
       if (connection.foreign && this.routes.isSharded) {
-        this.trouble ||= error.message;
+        this.lastError ||= error.message;
         return OTHER_SHARD;
       }
-      this.trouble = error.message;
+      this.lastError = error.message;
       this.routes.leadsElsewhere ||= connection.foreign && this.endpoints.includes(address);
       if (!(error instanceof Unauthenticated) || this.credential.rejected(accessKey))
         return undefined;
-      const { trouble } = this.credential;
-      return trouble ? new Unauthenticated(`${error.message}; ${trouble}`) : error;
+      const { lastError } = this.credential;
+      return lastError ? new Unauthenticated(`${error.message}; ${lastError}`) : error;
     }
   }
 

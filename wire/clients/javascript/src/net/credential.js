@@ -82,7 +82,7 @@ export class Credential {
   /** @type {Promise<void> | undefined} */
   #asking;
   /** Why the function has given no key, for people. */
-  trouble = "";
+  lastError = "";
 
   /**
    * @param {string | KeyFunction | null} source @param {import("../clock.js").Clock} clock
@@ -158,13 +158,13 @@ export class Credential {
   }
 
   async #call() {
-    this.trouble ||= "the accessKey function has not returned yet";
+    this.lastError ||= "the accessKey function has not returned yet";
     const source = /** @type {KeyFunction} */ (this.#source);
     try {
       this.#latest = checkedKey(await source(), "its result");
-      this.trouble = "";
+      this.lastError = "";
     } catch (error) {
-      this.trouble = `the accessKey function failed: ${error}`;
+      this.lastError = `the accessKey function failed: ${error}`;
     }
   }
 }
