@@ -1,7 +1,8 @@
 """The audit log: the committed log and its results, in segments that are identical on every node.
 
-`segments` writes and verifies them on a node's disk, `shipping` copies them as Parquet to one of
-the `stores`, and `query` reads them back from any of these places. FORMAT.md has the byte layouts.
+`segments` writes and verifies them on a node's disk, and `shipping` copies them as Parquet to one
+of the `stores`. `sources` finds them in any of these places, `query` reads them as rows, and
+`analysis` derives histories and reports from the rows. FORMAT.md has the byte layouts.
 """
 
 from raftlock.audit.segments.chain import CutRule

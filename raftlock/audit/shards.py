@@ -2,7 +2,7 @@
 
 import heapq
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -70,3 +70,24 @@ def labelled(rows: Iterable[_Row], log: ShardLog | None) -> Iterator[_Row]:
 def by_time(logs: Sequence[Iterable[_Row]]) -> Iterator[_Row]:
     """Merge the rows of several logs. Time never goes backwards in a log, so each keeps its order."""
     return iter(logs[0]) if len(logs) == 1 else heapq.merge(*logs, key=itemgetter("time"))
+
+
+def about(log: ShardLog | None, message: str) -> str:
+    """Return a message about a log, with its shard if it has one."""
+    return message if log is None else f"{log}: {message}"
+
+
+def shard_count_of(logs: Iterable[ShardLog | None]) -> int:
+    """Return the size of the set that the logs belong to: 1 if they are unsharded."""
+    return max(log.shard_count if log else 1 for log in logs)
+
+
+def select_logs(
+    logs: Iterable[ShardLog | None], shards: Container[int], generation: int | None = None
+) -> list[ShardLog | None]:
+    """Return the logs of these shards and, if given, that generation. An unsharded log always matches."""
+    return [
+        log
+        for log in logs
+        if log is None or (log.shard in shards and generation in (None, log.generation))
+    ]

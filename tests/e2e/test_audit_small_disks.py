@@ -14,9 +14,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftlock.audit.query.beginning import beginning_of_directory
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.verify import verify
+from raftlock.audit.sources.beginning import beginning_of_directory
 from raftlock.cli.times import shown
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

@@ -17,7 +17,7 @@ import pytest
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import encode_cluster
-from raftlock.cli.audit.output.formats import said
+from raftlock.cli.audit.output.escaping import said
 from raftlock.client import AsyncClient, AuditQuestion, Client
 from raftlock.client.net.node_pages import NodePages
 from raftlock_wire.messages import Op

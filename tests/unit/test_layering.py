@@ -219,6 +219,17 @@ def test_the_cycle_check_sees_hidden_imports() -> None:
     assert import_cycles(import_graph(sources)) == {frozenset({"p.a", "p.b", "p.c"})}
 
 
+def test_only_the_command_line_imports_click() -> None:
+    """The other packages raise typed errors, and leave flags, messages and exit codes to `cli`."""
+    users = {
+        package_of(name)
+        for name, source in project_sources().items()
+        if any(module.split(".")[0] == "click" for module in imports_of(source))
+    }
+
+    assert users == {"raftlock.cli"}
+
+
 def test_the_local_client_knows_no_gateway() -> None:
     """It uses only the wire protocol and the node's ports, so that any gateway can share it."""
     own = ("raftlock_wire", "raftlock.gateways.local", "raftlock.gateways.ports")

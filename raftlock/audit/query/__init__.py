@@ -1,1 +1,1 @@
-"""Reading audit records from nodes, disks and object stores."""
+"""Records as rows: decoding, filtering, paging and merging them."""

@@ -22,7 +22,9 @@ from raftlock.audit.query.prefetch import Prefetch
 from raftlock.audit.query.rows import Row
 from raftlock.audit.query.schema import rows_from_table
 from raftlock.audit.segments.format import AuditDamaged
+from raftlock.audit.shards import ShardLog
 from raftlock.audit.stores.manifest import RECORDS, Shipped, shipped
+from raftlock.audit.stores.shard_store import full_key, part_of
 from raftlock.audit.stores.store import ObjectStore
 
 SCANS_MAX = 8
@@ -87,6 +89,17 @@ class ShippedRecords:
 def answer(tier: ObjectStore, question: RowFilter, cost: Cost) -> Iterator[Row]:
     """Yield the matching shipped rows in log order, each once."""
     return merge.rows(question, cost, archive=ShippedRecords(tier, question, cost), nodes=())
+
+
+def objects_in_range(
+    tier: ObjectStore, logs: Iterable[ShardLog | None], question: RowFilter
+) -> Iterator[Shipped]:
+    """Yield these logs' objects in the query's time range, with their keys in the whole store."""
+    for log in logs:
+        part = part_of(tier, log)
+        records = ShippedRecords(part, question, Cost())
+        for one in filter(records.hour_fits, records.objects()):
+            yield one._replace(key=full_key(part, one.key))
 
 
 class RangeFile(io.RawIOBase):

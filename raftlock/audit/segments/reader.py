@@ -53,6 +53,10 @@ class Directory:
         with (self.path / name).open("rb") as file:
             return file.read(HEADER_SIZE)
 
+    def header(self, name: str) -> Header:
+        """Return a segment's header. Raise AuditDamaged or FileNotFoundError."""
+        return decode_header(self.head(name), file=name)
+
     def size(self, name: str) -> int:
         """Return a file's size in bytes; 0 if it is gone."""
         try:
@@ -93,7 +97,7 @@ class Follower:
 
     def _finished(self, name: str, wanted: Callable[[Header], bool]) -> Iterator[Record]:
         try:
-            header = decode_header(self._directory.head(name), file=name)
+            header = self._directory.header(name)
             if not wanted(header):
                 self._advance_to(header.last)
                 return

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from raftlock.audit.segments.format import AuditDamaged, Header, decode_header
+from raftlock.audit.segments.format import AuditDamaged, Header
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shards import ShardLog, read_label
 from raftlock.audit.shipping.backoff import Backoff
@@ -215,7 +215,7 @@ class Shipper:
         for name in names:
             if name not in self._headers:
                 try:
-                    header = decode_header(self._directory.head(name), file=name)
+                    header = self._directory.header(name)
                 except FileNotFoundError:
                     # Retention deleted it since the listing.
                     continue

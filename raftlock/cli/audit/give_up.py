@@ -6,17 +6,18 @@ from typing import Any
 
 import click
 
+from raftlock.audit.shards import select_logs
+from raftlock.audit.sources.shipments import cluster_of
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.shard_store import part_of
-from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
+from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.audit.sources.store import (
-    cluster_of,
     generation_option,
     open_archive,
     put_options,
     tier_options,
 )
-from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
+from raftlock.cli.output import emit, fail
 from raftlock.cli.params import Text, json_option
 from raftlock.cli.shards.option import shard_option, the_one
 from raftlock.client.owners import default_owner
@@ -80,7 +81,7 @@ def give_up_command(
     if not reason.strip():
         raise click.BadParameter("must not be empty", param_hint="'--reason'")
     shipments = open_archive(url, endpoint, region, put)
-    logs = shipments.select(the_one(shard, shipments.shard_count), generation)
+    logs = select_logs(shipments.logs, [the_one(shard, shipments.shard_count)], generation)
     if not logs:
         fail(f"{url} has no records of that shard and generation")
     if len(logs) > 1:
@@ -91,15 +92,11 @@ def give_up_command(
 
     first, last = indexes
     at = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
-    try:
+    with exit_on_error(NotMissing, AuditDamaged):
         gap = Gap(
             cluster_of(tier), first, last, reason.strip(), default_owner().rpartition(":")[0], at
         )
         give_up(tier, gap)
-    except StoreUnavailable as error:
-        fail(str(error), EXIT_UNAVAILABLE)
-    except (StoreRefused, NotMissing, AuditDamaged) as error:
-        fail(str(error))
     emit(
         as_json,
         gap._asdict(),

@@ -1,15 +1,14 @@
 """`raftlock history`: the grants and waits of one lock."""
 
-from collections.abc import Iterator
 from dataclasses import asdict, replace
 from datetime import datetime
 from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import RowFilter
-from raftlock.audit.query.key_history import DELETED, REVOKED, KeyLife, key_lives
-from raftlock.audit.query.lock_history import (
+from raftlock.audit.analysis.episodes import episodes_of
+from raftlock.audit.analysis.key_history import DELETED, REVOKED, KeyLife
+from raftlock.audit.analysis.lock_history import (
     CANCELLED,
     DEADLOCK,
     EXPIRED,
@@ -25,13 +24,14 @@ from raftlock.audit.query.lock_history import (
     Episode,
     Force,
     Holding,
-    LockHistory,
     Waiting,
     milliseconds,
 )
+from raftlock.audit.query.filter import RowFilter
+from raftlock.audit.sources.catalog import KEYS_SHARD
+from raftlock.cli.audit.output.coverage import reading, warn_missing
 from raftlock.cli.audit.output.escaping import json_text
-from raftlock.cli.audit.sources.logs import Logs
-from raftlock.cli.audit.sources.options import KEYS_SHARD, open_logs, source_options
+from raftlock.cli.audit.sources.options import open_logs, source_options
 from raftlock.cli.output import EXIT_NOT_HELD, counted, printable, warn
 from raftlock.cli.params import Text
 from raftlock.cli.times import describe_span, shown, span, times_options
@@ -114,8 +114,8 @@ def history(
     named = RowFilter(prefix=resource) if of_keys else RowFilter(resource=resource)
     question = replace(named, since=began, until=ended)
     logs, count = open_logs(flags, question, KEYS_SHARD if of_keys else None), 0
-    with logs.reading(f"reading the history of {resource!r}") as update_progress:
-        for episode in _episodes(logs, resource, of_keys=of_keys):
+    with reading(logs, f"reading the history of {resource!r}") as update_progress:
+        for episode in episodes_of(logs, resource, of_keys=of_keys):
             update_progress()
             if form == "json":
                 head = "[\n" if not count else ",\n"
@@ -125,7 +125,7 @@ def history(
             count += 1
     if form == "json":
         click.echo("\n]" if count else "[]")
-    logs.warn_missing()
+    warn_missing(logs)
     if not count:
         is_cut = bool(logs.replaced) or any(part.beginning for part in logs.parts)
         if not is_cut:
@@ -145,16 +145,6 @@ def history(
             message += "; to include records that are not shipped yet, add --endpoints"
         warn(message)
         click.get_current_context().exit(EXIT_NOT_HELD)
-
-
-def _episodes(logs: Logs, name: str, *, of_keys: bool) -> Iterator[Episode | KeyLife]:
-    """Yield the episodes of each cluster that has been the name's shard. None continues in the next."""
-    for part in logs.parts:
-        rows = part.rows(logs.question)
-        for episode in key_lives(name, rows) if of_keys else LockHistory().tell(rows):
-            if episode.end == OPEN and part is not logs.parts[-1]:
-                episode.end = UNKNOWN
-            yield episode
 
 
 def to_json(episode: Episode | KeyLife) -> dict[str, object]:

@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from raftlock.audit.stores.ages import DAYS_MAX, DEFAULT_MOVES, BadAge, parse_ages
-from raftlock.audit.stores.store import BadStoreLocation, StoreRefused, StoreUnavailable
+from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.audit.sources.store import need_extra, parse_bucket, tier_options
-from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, emit, fail
+from raftlock.cli.output import EXIT_USAGE, emit, fail
 from raftlock.cli.params import Integer, UserPath, json_option
 from raftlock.cli.server_flags import read_config
 
@@ -117,17 +117,11 @@ def init_bucket(
     except BadAge as error:
         fail(f"--{error.option.replace('_', '-')}: {error.problem}", EXIT_USAGE)
     rule, lock = lifecycle.rule_for(place.prefix, ages), ages.retention
-    try:
+    with exit_on_error():
         client = s3.connect(endpoint=endpoint, region=region)
         found = lifecycle.plan(client, place.bucket, rule, lock)
         if should_apply and found.changes:
             lifecycle.apply(client, place.bucket, found)
-    except BadStoreLocation as error:
-        fail(str(error), EXIT_USAGE)
-    except StoreUnavailable as error:
-        fail(str(error), EXIT_UNAVAILABLE)
-    except StoreRefused as error:
-        fail(str(error))
     values = {
         "exists": found.exists,
         "changes": found.changes,

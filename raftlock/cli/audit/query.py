@@ -7,10 +7,11 @@ import click
 
 from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.rows import OPERATIONS
+from raftlock.audit.sources.catalog import KEYS_SHARD
+from raftlock.cli.audit.output.coverage import cost_text, reading, warn_missing
 from raftlock.cli.audit.output.formats import FORMATS, format_options, write_all, writing
-from raftlock.cli.audit.sources.logs import Logs
 from raftlock.cli.audit.sources.nodes import operation_option
-from raftlock.cli.audit.sources.options import KEYS_SHARD, only_shard, open_logs, source_options
+from raftlock.cli.audit.sources.options import only_shard, open_logs, source_options
 from raftlock.cli.output import warn
 from raftlock.cli.params import Integer, Text, UserPath
 from raftlock.cli.times import span, times_options
@@ -75,22 +76,13 @@ def query(
     question = RowFilter(**filters, since=began, until=ended)
     logs = open_logs(flags, question, shard)
     with (
-        logs.reading("querying") as update_progress,
+        reading(logs, "querying") as update_progress,
         writing(form, out, sharded=logs.is_sharded) as output,
     ):
         count = write_all(logs.rows(), output, limit=limit, update_progress=update_progress)
-    logs.warn_missing()
+    warn_missing(logs)
     read = {part.log.shard for part in logs.parts if part.log}
     if not count and shard is None and read and KEYS_SHARD not in {*read, *logs.absent}:
         warn(f"no record matches on shard {min(read)}; for an etcd key, add --shard {KEYS_SHARD}")
     if cost:
         click.echo(cost_text(logs), err=True)
-
-
-def cost_text(logs: Logs) -> str:
-    """Format a query's statistics for --cost."""
-    total = logs.total
-    opened = f"{total('objects_opened')} of {total('objects')} objects opened"
-    groups = f"{total('groups_read')} of {total('groups')} row groups read"
-    asked = f"{total('read_size')} of {total('size')} bytes in {total('requests')} requests"
-    return f"{opened}; {groups}; {asked}; {total('records')} entries read from nodes"

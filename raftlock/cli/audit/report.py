@@ -8,12 +8,14 @@ from typing import Any
 
 import click
 
+from raftlock.audit.analysis.report import Tally
 from raftlock.audit.query.filter import RowFilter
-from raftlock.audit.query.report import Tally
+from raftlock.audit.shards import about
+from raftlock.audit.sources.logs import Logs
 from raftlock.audit.stores.whole_file import whole_file
+from raftlock.cli.audit.output.coverage import reading, warn_missing, warnings_of
 from raftlock.cli.audit.output.report_page import page
 from raftlock.cli.audit.output.report_text import Cell, in_words, outcome
-from raftlock.cli.audit.sources.logs import Logs, about
 from raftlock.cli.audit.sources.options import only_shard, open_logs, source_options
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Integer, Text, UserPath, json_option
@@ -72,7 +74,7 @@ def report(
     began, ended = span(since, until)
     question = RowFilter(prefix=prefix, since=began, until=ended)
     logs, tally = open_logs(flags, question, shard), Tally()
-    with logs.reading("summarizing") as update_progress:
+    with reading(logs, "summarizing") as update_progress:
         for rows in batched(logs.rows(), BATCH_ROWS, strict=False):
             tally.add(rows)
             update_progress()
@@ -87,7 +89,7 @@ def report(
             prefix=prefix or "",
             warnings=[
                 *(about(log, "no node answered") for log, _ in logs.silent if log),
-                *logs.warnings(),
+                *warnings_of(logs),
             ],
         )
         try:
@@ -98,7 +100,7 @@ def report(
     if as_json or has_result:
         text = as_text(tally, top, asked=describe_span(began, ended))
         emit(as_json, {**to_json(tally, top), **_coverage(logs, tally)}, text)
-    logs.warn_missing()
+    warn_missing(logs)
 
 
 def _coverage(logs: Logs, tally: Tally) -> dict[str, Any]:

@@ -12,10 +12,11 @@ import click
 from raftlock.audit.shards import ShardLog
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.shard_store import full_key, part_of
-from raftlock.audit.stores.store import ObjectStore, StoreRefused, StoreUnavailable
+from raftlock.audit.stores.store import ObjectStore, StoreUnavailable
+from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.audit.sources.data_dir import data_option, find
 from raftlock.cli.audit.sources.store import open_store, put_options, tier_options
-from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail, warn
+from raftlock.cli.output import counted, emit, fail, warn
 from raftlock.cli.params import Duration, Integer, UserPath, json_option
 
 if TYPE_CHECKING:
@@ -52,6 +53,7 @@ ATTEMPTS_ONCE = 6
     help="Lower the CPU priority by this much.",
 )
 @json_option
+@exit_on_error()
 def ship(
     data: Path,
     url: str,
@@ -134,10 +136,6 @@ def ship(
         counts.conflicts += 1
         report_metrics()
         fail(str(error), EXIT_CONFLICT)
-    except StoreUnavailable as error:
-        fail(str(error), EXIT_UNAVAILABLE)
-    except StoreRefused as error:
-        fail(str(error))
     except KeyboardInterrupt:
         sys.exit(130)
 

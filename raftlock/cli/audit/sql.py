@@ -2,38 +2,25 @@
 
 import csv
 import sys
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from decimal import Decimal
 from importlib.util import find_spec
-from itertools import chain, count
 from math import isfinite
-from pathlib import Path
-from tempfile import TemporaryDirectory
-from types import TracebackType
 from typing import Any
 
 import click
 
-from raftlock.audit import AuditDamaged
-from raftlock.audit.query.filter import Cost, RowFilter
-from raftlock.audit.query.prefetch import THREADS, result_of
-from raftlock.audit.query.rows import Row
-from raftlock.audit.stores.manifest import Shipped
-from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
+from raftlock.audit.query.filter import RowFilter
+from raftlock.cli.audit.errors import exit_on_error
+from raftlock.cli.audit.output.coverage import cost_text, reading, warn_missing
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
-from raftlock.cli.audit.output.formats import format_options, writing
-from raftlock.cli.audit.query import cost_text
-from raftlock.cli.audit.sources.logs import Logs, Sources
+from raftlock.cli.audit.output.formats import format_options
 from raftlock.cli.audit.sources.options import only_shard, open_logs, source_options
 from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock.cli.times import span, times_options
-
-BATCH_ROWS = 2_048
-VIEW = "records"
 
 
 @click.command(name="sql")
@@ -81,149 +68,25 @@ def sql(
     began, ended = span(since, until)
     question = RowFilter(since=began, until=ended)
     logs = open_logs(flags, question, shard)
-    with ExitStack() as stack:
-        update_progress = stack.enter_context(logs.reading("querying"))
-        engine = start(logs, stack, update_progress)
-        result = _run(engine, statement)
-        if result.description is not None:
-            names = _unique_names(column[0] for column in result.description)
-            _print(form, names, _tuples(engine, result))
-    logs.warn_missing()
+    from raftlock.audit.analysis.sql import EmptyStatement, StatementFailed, start_engine
+
+    if not any(part.tier is not None or part.nodes for part in logs.parts):
+        warn_missing(logs)
+    with (
+        reading(logs, "querying") as update_progress,
+        exit_on_error(StatementFailed),
+        ExitStack() as stack,
+    ):
+        engine = start_engine(logs, stack, update_progress)
+        try:
+            names = engine.execute(statement)
+        except EmptyStatement as error:
+            fail(str(error), EXIT_USAGE)
+        if names is not None:
+            _print(form, names, engine.rows())
+    warn_missing(logs)
     if cost:
         click.echo(cost_text(logs), err=True)
-
-
-class Engine:
-    """DuckDB in a thread of its own, because it ignores Ctrl-C while it waits for a store."""
-
-    def __init__(self) -> None:
-        import duckdb
-
-        from raftlock.audit.query.dataset import Readers
-
-        self.connection = duckdb.connect()
-        self.readers = Readers()
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix=THREADS)
-
-    def ask(self, call: Callable[..., Any], *arguments: Any) -> Any:
-        """Run a call in the engine's thread. On failure, raise the scan's error, or else exit."""
-        import duckdb
-
-        try:
-            return result_of(self._thread.submit(call, *arguments))
-        except duckdb.Error as error:
-            cause = self.readers.failure or error
-        if not isinstance(cause, StoreUnavailable | StoreRefused | AuditDamaged):
-            fail(str(cause))
-        raise cause
-
-    def __enter__(self) -> Engine:
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        if isinstance(error, KeyboardInterrupt):
-            # Closing would wait for the store. The live thread makes `main` exit without cleanup.
-            return
-        self._thread.shutdown()
-        self.connection.close()
-        # The engine releases its reads only when the connection is closed.
-        self.readers.leave(error)
-
-
-def start(logs: Logs, stack: ExitStack, update_progress: Callable[[], None]) -> Engine:
-    """Return an engine with the view `records`."""
-    engine = stack.enter_context(Engine())
-    engine.connection.execute("SET TimeZone = 'UTC'")
-    selects = []
-    for part in logs.parts:
-        columns = {} if part.log is None else part.log.columns
-        suffix = "".join(f"_{value}" for value in columns.values())
-        extra = "".join(f', {value} AS "{name}"' for name, value in columns.items())
-        for name, dataset in _datasets(engine, part, logs.question, stack, update_progress):
-            engine.connection.register(name + suffix, dataset)
-            selects.append(f"SELECT *{extra} FROM {name}{suffix}")
-    if not selects:
-        logs.warn_missing()
-    # Objects are pruned by the hour, so the first and last may have rows outside the range.
-    engine.connection.execute(
-        f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({' UNION ALL '.join(selects)}) WHERE {_times(logs.question)}"
-    )
-    return engine
-
-
-def _datasets(
-    engine: Engine,
-    sources: Sources,
-    question: RowFilter,
-    stack: ExitStack,
-    update_progress: Callable[[], None],
-) -> Iterator[tuple[str, Any]]:
-    """Yield one log's shipped records and those on its nodes, each with a name."""
-    from raftlock.audit.query.dataset import dataset_of, dataset_of_file
-    from raftlock.audit.query.parquet_scan import ShippedRecords
-
-    archive = None
-    if sources.tier is not None:
-        archive = ShippedRecords(sources.tier, question, Cost())
-        yield "shipped", dataset_of(sources.tier, archive, sources.cost, engine.readers)
-    if sources.nodes:
-        folder = stack.enter_context(TemporaryDirectory(prefix="raftlock-audit-"))
-        file = Path(folder) / "nodes.parquet"
-        with writing("parquet", file) as output:
-            unread = None if archive is None else RangesOnly(archive)
-            for row in sources.rows_with(unread, question):
-                output.write(row)
-                update_progress()
-        yield "nodes", dataset_of_file(file, engine.readers)
-
-
-def _times(question: RowFilter) -> str:
-    """Return the SQL condition for the query's time range."""
-    sides = ((">=", question.since), ("<", question.until))
-    conditions = [
-        f"time {sign} TIMESTAMPTZ '{at.isoformat()}'" for sign, at in sides if at is not None
-    ]
-    return " AND ".join(["true", *conditions])
-
-
-class RangesOnly:
-    """An archive without rows. It tells the merge which ranges the engine reads by itself."""
-
-    def __init__(self, archive: Any) -> None:
-        self._archive = archive
-
-    def objects(self) -> Iterator[Shipped]:
-        yield from self._archive.objects()
-
-    def rows(self, one: Shipped) -> Iterator[Row]:
-        del one
-        yield from ()
-
-
-def _run(engine: Engine, statement: str) -> Any:
-    result = engine.ask(engine.connection.execute, statement)
-    if result is None:
-        fail(f"{statement!r} contains no SQL statement", EXIT_USAGE)
-    return result
-
-
-def _unique_names(names: Iterable[str]) -> list[str]:
-    """Number duplicate column names, as from a join, so that JSON objects keep them all."""
-    found: dict[str, None] = {}
-    for name in names:
-        others = (f"{name}_{number}" for number in count(1))
-        found[next(one for one in chain((name,), others) if one not in found)] = None
-    return list(found)
-
-
-def _tuples(engine: Engine, result: Any) -> Iterator[tuple[Any, ...]]:
-    while found := engine.ask(result.fetchmany, BATCH_ROWS):
-        yield from found
 
 
 def _print(form: str, names: list[str], found: Iterator[tuple[Any, ...]]) -> None:

@@ -1,20 +1,18 @@
 """`raftlock audit thaw`: requests restores of archived objects."""
 
-from collections.abc import Iterator
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 import click
 
-from raftlock.audit.query.filter import Cost, RowFilter
-from raftlock.audit.stores.manifest import Shipped
-from raftlock.audit.stores.shard_store import full_key, part_of
-from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
+from raftlock.audit.query.filter import RowFilter
+from raftlock.audit.shards import select_logs
+from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.audit.sources.store import open_archive, parse_bucket, tier_options
-from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail
+from raftlock.cli.output import counted, emit
 from raftlock.cli.params import Integer, json_option
 from raftlock.cli.progress import Progress
-from raftlock.cli.shards.option import shard_option
+from raftlock.cli.shards.option import chosen, shard_option
 from raftlock.cli.times import span, times_options
 
 if TYPE_CHECKING:
@@ -81,37 +79,26 @@ def thaw(
     began, ended = span(since, until)
     question = RowFilter(since=began, until=ended)
     shipments = open_archive(url, endpoint, region)
-    parts = [part_of(shipments.tier, log) for log in shipments.select(shard)]
-    from raftlock.audit.query.parquet_scan import ShippedRecords
+    logs = select_logs(shipments.logs, chosen(shard, shipments.shard_count))
+    from raftlock.audit.query.parquet_scan import objects_in_range
     from raftlock.audit.stores import restore as thawing
     from raftlock.audit.stores.s3 import connect
 
-    def objects() -> Iterator[Shipped]:
-        for part in parts:
-            records = ShippedRecords(part, question, Cost())
-            for one in filter(records.hour_fits, records.objects()):
-                yield one._replace(key=full_key(part, one.key))
+    with exit_on_error(), Progress("checking objects") as progress:
 
-    try:
-        with Progress("checking objects") as progress:
+        def update_progress(key: str) -> None:
+            progress.detail = key
 
-            def update_progress(key: str) -> None:
-                progress.detail = key
-
-            found = thawing.thaw(
-                connect(endpoint=endpoint, region=region),
-                place.bucket,
-                place.prefix,
-                objects(),
-                days=days,
-                speed=speed,
-                ask=should_apply,
-                progress=update_progress,
-            )
-    except StoreUnavailable as error:
-        fail(str(error), EXIT_UNAVAILABLE)
-    except StoreRefused as error:
-        fail(str(error))
+        found = thawing.thaw(
+            connect(endpoint=endpoint, region=region),
+            place.bucket,
+            place.prefix,
+            objects_in_range(shipments.tier, logs, question),
+            days=days,
+            speed=speed,
+            ask=should_apply,
+            progress=update_progress,
+        )
     emit(
         as_json,
         {**asdict(found), "asked": should_apply and found.frozen > 0},

@@ -1,6 +1,5 @@
 """`raftlock audit verify`: checks the integrity of a node's or a store's records."""
 
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -8,19 +7,14 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftlock.audit.query.filter import RowFilter
-from raftlock.audit.segments.format import AuditDamaged, decode_header
 from raftlock.audit.segments.reader import Directory, missing_text
 from raftlock.audit.segments.verify import Report, verify
+from raftlock.audit.shards import select_logs, shard_count_of
+from raftlock.audit.shipping.anchors import AnchorFile, parse_digest
+from raftlock.audit.sources.data_dir import last_before
 from raftlock.cli.audit.sources.data_dir import data_option, find_all
 from raftlock.cli.audit.sources.store import generation_option, open_archive, tier_options
-from raftlock.cli.audit.verify_store import (
-    AnchorFile,
-    Verdict,
-    parse_digest,
-    print_verdicts,
-    verify_shipped,
-)
+from raftlock.cli.audit.verify_store import Verdict, print_verdicts, verify_shipped
 from raftlock.cli.output import EXIT_USAGE, counted, fail
 from raftlock.cli.params import UserPath, json_option
 from raftlock.cli.progress import Progress
@@ -120,7 +114,7 @@ def verify_command(
             find_all(data) if compare else {},
             shard=shard,
             generation=generation,
-            since=None if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d}",
+            since="" if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d}",
             anchor=digest,
             anchor_store=anchor_store,
             cold=cold,
@@ -131,12 +125,8 @@ def verify_command(
         problem = "--compare, --cold, --anchor and --anchor-file apply only to shipped records"
         fail(f"{problem}: add --from", EXIT_USAGE)
     found = find_all(data)
-    numbers = chosen(shard, max(log.shard_count if log else 1 for log in found))
-    verdicts = {
-        log: _verify_directory(directory, moment)
-        for log, directory in found.items()
-        if log is None or (log.shard in numbers and generation in (None, log.generation))
-    }
+    logs = select_logs(found, chosen(shard, shard_count_of(found)), generation)
+    verdicts = {log: _verify_directory(found[log], moment) for log in logs}
     if not verdicts:
         fail(f"{data} has no records of that shard and generation")
     print_verdicts(verdicts, as_json=as_json)
@@ -152,20 +142,6 @@ def _verify_directory(directory: Directory, moment: datetime | None) -> Verdict:
         report = verify(directory, after=after, progress=update_progress)
     problem = f"{directory.path}: {report.damages[0]}" if report.damages else ""
     return Verdict(to_json(report), as_text(report, after=after), problem)
-
-
-def last_before(directory: Directory, moment: datetime) -> int:
-    """Return the last index of the finished segments that end before `moment`, or 0.
-
-    The newest is never skipped, since the open segment is checked against it. Damaged headers are
-    ignored here, and reported by `verify` if they are in range.
-    """
-    asked = RowFilter(since=moment)
-    for _, last, name in reversed(directory.segments()[:-1]):
-        with suppress(AuditDamaged, FileNotFoundError):
-            if not asked.may_fit_segment(decode_header(directory.head(name), file=name)):
-                return last
-    return 0
 
 
 def to_json(report: Report) -> dict[str, Any]:

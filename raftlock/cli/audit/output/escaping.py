@@ -43,3 +43,8 @@ class CsvFields(dict[str, str]):
             self.clear()
         field = self[text] = csv_field(text)
         return field
+
+
+def said(row: dict[str, Any]) -> dict[str, Any]:
+    """Return a row without its empty fields."""
+    return {name: value for name, value in row.items() if value is not None and value != ""}

@@ -6,17 +6,20 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol, cast
 
 import click
 
 from raftlock.audit.query.rows import Row
 from raftlock.audit.shards import COLUMNS
 from raftlock.audit.stores.whole_file import whole_file
-from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text
+from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text, said
 from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock_wire.status import Status
+
+if TYPE_CHECKING:
+    from raftlock.audit.query.export import ParquetExport
 
 FORMATS = ("table", "json", "jsonl", "csv", "parquet")
 AT_ONCE = 100
@@ -180,57 +183,22 @@ class CsvOfSet(Csv):
         super().write(row)
 
 
-class Parquet:
-    """Parquet with the schema of shipped objects, in log order, and the `extra` integer columns."""
+def _parquet(file: BinaryIO, extra: Sequence[str] = ()) -> Output:
+    need_extra()
+    from raftlock.audit.query.export import ParquetExport
 
-    def __init__(self, file: BinaryIO, extra: Sequence[str] = ()) -> None:
-        need_extra()
-        import pyarrow as pa
-        import pyarrow.parquet as pq
-
-        from raftlock.audit.query.schema import BATCH_ROWS, SCHEMA, batch_of
-
-        self._batch_of, self._batch_rows = batch_of, BATCH_ROWS
-        self._extra = [pa.field(name, pa.int32(), nullable=False) for name in extra]
-        schema = pa.schema([*SCHEMA, *self._extra])
-        # The caller closes the underlying file.
-        self._writer = pq.ParquetWriter(pa.PythonFile(file, mode="w"), schema, compression="zstd")
-        self._rows: list[Row] = []
-
-    def write(self, row: Row) -> None:
-        self._rows.append(row)
-        if len(self._rows) == self._batch_rows:
-            self._flush()
-
-    def _flush(self) -> None:
-        import pyarrow as pa
-
-        columns = [[row.pop(field.name) for row in self._rows] for field in self._extra]
-        batch = self._batch_of(self._rows)
-        for field, values in zip(self._extra, columns, strict=True):
-            batch = batch.append_column(field, pa.array(values, field.type))
-        self._writer.write_batch(batch)
-        self._rows = []
-
-    def end(self) -> None:
-        if self._rows:
-            self._flush()
-        self._writer.close()
-
-    def leave(self) -> None:
-        """Abandon the output, so that pyarrow's finaliser does not write to the closed file."""
-        self._writer.is_open = False
+    return ParquetExport(file, extra)
 
 
 type _Makers = dict[str, Callable[[BinaryIO], Output]]
 _MAKE: _Makers = {
-    "table": Table, "json": Array, "jsonl": Lines, "csv": Csv, "parquet": Parquet,
+    "table": Table, "json": Array, "jsonl": Lines, "csv": Csv, "parquet": _parquet,
 }  # fmt: skip
 _MAKE_FOR_SET: _Makers = {
     **_MAKE,
     "table": TableOfSet,
     "csv": CsvOfSet,
-    "parquet": partial(Parquet, extra=COLUMNS),
+    "parquet": partial(_parquet, extra=COLUMNS),
 }
 
 
@@ -265,8 +233,8 @@ def writing(form: str, out: Path | None, *, sharded: bool = False) -> Iterator[O
                 yield output
                 output.end()
             except BaseException:
-                if isinstance(output, Parquet):
-                    output.leave()
+                if form == "parquet":
+                    cast("ParquetExport", output).abandon()
                 raise
     except OSError as error:
         fail(f"{out}: {error.strerror or error}")
@@ -279,11 +247,6 @@ def _buffered_stdout() -> BinaryIO:
         file = io.FileIO(sys.stdout.fileno(), "w", closefd=False)
         sys.stdout = io.TextIOWrapper(io.BufferedWriter(file), sys.stdout.encoding)
     return sys.stdout.buffer
-
-
-def said(row: Row) -> Row:
-    """Return a row without its empty fields."""
-    return {name: value for name, value in row.items() if value is not None and value != ""}
 
 
 def write_all(

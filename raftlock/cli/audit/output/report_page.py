@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from raftlock.audit.query.report import SERIES, Tally
+from raftlock.audit.analysis.report import SERIES, Tally
 from raftlock.cli.audit.output.report_plots import histogram, time_plot
 from raftlock.cli.audit.output.report_text import Cell, in_words, outcome
 from raftlock.cli.output import printable

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from raftlock.audit.query.report import SERIES, Timeline
+from raftlock.audit.analysis.report import SERIES, Timeline
 from raftlock.cli.audit.output.report_text import time_span
 
 type Label = tuple[float, str]

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from raftlock.audit.query.report import OPEN
+from raftlock.audit.analysis.report import OPEN
 
 type Cell = str | int | float
 """A table cell: text, a count (int) or milliseconds (float)."""

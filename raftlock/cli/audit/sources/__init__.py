@@ -1,1 +1,1 @@
-"""The sources that audit commands read: nodes, data directories and object stores."""
+"""The options that name data directories, nodes and object stores, and opening what they name."""

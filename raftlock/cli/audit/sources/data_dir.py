@@ -4,10 +4,11 @@ from pathlib import Path
 
 import click
 
-from raftlock.audit import AUDIT_DIRECTORY, AuditDamaged
-from raftlock.audit.segments.paths import is_directory
+from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.segments.reader import Directory
-from raftlock.audit.shards import ShardLog, read_label
+from raftlock.audit.shards import ShardLog
+from raftlock.audit.sources.data_dir import audit_directories
+from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.output import EXIT_USAGE, fail
 from raftlock.cli.params import UserPath
 
@@ -22,22 +23,12 @@ data_option = click.option(
 
 
 def find_all(data: Path) -> dict[ShardLog | None, Directory]:
-    """Return the audit directory in `data`, or the first of each shard under it. Exit if there is none."""
-    found: dict[ShardLog | None, Directory] = {}
-    for node in (data, *sorted(data.glob("node-*")), *sorted(data.glob("shard-*/node-*"))):
-        if is_directory(path := node / AUDIT_DIRECTORY):
-            try:
-                found.setdefault(read_label(path), Directory(path))
-            except AuditDamaged as error:
-                fail(f"{path}: {error}")
-            if node == data or None in found:
-                break
+    """Return the audit directories in or under `data`, or exit."""
+    with exit_on_error():
+        found = audit_directories(data)
     if not found:
         fail(f"{data} has no {AUDIT_DIRECTORY} directory: set --data to a node's data directory")
-    # A node that lags may not have noted its set yet.
-    joined = {log.shard for log in found if log and log.set_id}
-    logs = [log for log in found if log is None or log.set_id or log.shard not in joined]
-    return {log: found[log] for log in sorted(logs, key=lambda log: log[2:] if log else ())}
+    return found
 
 
 def find(data: Path) -> Directory:

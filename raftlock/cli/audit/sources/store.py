@@ -3,18 +3,14 @@
 boto3 and pyarrow are imported lazily, so that other commands work without them.
 """
 
-import json
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable
 from functools import wraps
 from importlib.util import find_spec
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 
-from raftlock.audit import AuditDamaged
-from raftlock.audit.shards import ShardLog
-from raftlock.audit.stores.manifest import CLUSTER_KEY
+from raftlock.audit.sources.shipments import Shipments, find_shipments
 from raftlock.audit.stores.put_options import (
     DEFAULT,
     ENCRYPTIONS,
@@ -23,19 +19,14 @@ from raftlock.audit.stores.put_options import (
     BadPutOption,
     PutOptions,
 )
-from raftlock.audit.stores.shard_store import SET_KEY, stored_set
 from raftlock.audit.stores.store import (
-    HIDDEN,
-    BadStoreLocation,
     ObjectStore,
     Place,
-    StoreRefused,
-    StoreUnavailable,
     parse_place,
 )
-from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail
+from raftlock.cli.audit.errors import exit_on_error
+from raftlock.cli.output import EXIT_USAGE, fail
 from raftlock.cli.params import Integer
-from raftlock.cli.shards.option import chosen
 
 _NO_OPTIONS = PutOptions()
 
@@ -125,10 +116,8 @@ def need_extra() -> None:
 def check_tier(url: str) -> None:
     """Exit unless the URL is valid and the libraries for shipping are installed."""
     need_extra()
-    try:
+    with exit_on_error():
         parse_place(url)
-    except BadStoreLocation as error:
-        fail(str(error), EXIT_USAGE)
 
 
 def open_store(
@@ -147,31 +136,12 @@ def open_store(
     from raftlock.audit.stores.s3 import open_tier
 
     try:
-        return open_tier(url, endpoint=endpoint, region=region, put=put, attempts_max=attempts_max)
+        with exit_on_error():
+            return open_tier(
+                url, endpoint=endpoint, region=region, put=put, attempts_max=attempts_max
+            )
     except BadPutOption as error:
         fail(f"--{error.option.replace('_', '-')}: {error.problem}", EXIT_USAGE)
-    except BadStoreLocation as error:
-        fail(str(error), EXIT_USAGE)
-    except StoreRefused as error:
-        fail(str(error))
-
-
-class Shipments(NamedTuple):
-    """A store, and the logs that have been shipped to it."""
-
-    tier: ObjectStore
-    set_id: str = ""
-    shard_count: int = 1
-    logs: Sequence[ShardLog | None] = (None,)
-
-    def select(self, shard: int | None, generation: int | None = None) -> list[ShardLog | None]:
-        """Return the logs that --shard and --generation select. Raise UsageError."""
-        numbers = chosen(shard, self.shard_count)
-        return [
-            log
-            for log in self.logs
-            if log is None or (log.shard in numbers and generation in (None, log.generation))
-        ]
 
 
 generation_option = click.option(
@@ -187,52 +157,19 @@ def open_archive(
 ) -> Shipments:
     """Open a store that has been shipped to, or exit: a wrong prefix is not an empty audit log."""
     tier = open_store(url, endpoint, region, put)
-    try:
-        return _shipments(tier, url)
-    except StoreUnavailable as error:
-        fail(str(error), EXIT_UNAVAILABLE)
-    except StoreRefused as error:
-        fail(str(error))
-    except AuditDamaged as error:
-        fail(f"{tier.url}{error.file}: {error.problem}")
-
-
-def _shipments(tier: ObjectStore, url: str) -> Shipments:
-    with suppress(FileNotFoundError):
-        tier.read(CLUSTER_KEY)
-        return Shipments(tier)
-    try:
-        return Shipments(tier, *stored_set(tier))
-    except FileNotFoundError:
-        for key in (CLUSTER_KEY, SET_KEY):
-            changes = tier.changes(key)
-            if changes is not None and key in changes.hidden:
-                fail(f"{tier.url}{key}: {HIDDEN}; other objects may be hidden too")
+    with exit_on_error():
+        shipments = find_shipments(tier)
+    if shipments is None:
         fail(
             f"{url} contains no shipped audit log: check the URL, or wait until a segment is shipped"
         )
-
-
-def cluster_of(tier: ObjectStore) -> str:
-    """Return the ID of the cluster that a store belongs to."""
-    try:
-        return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
-    except StoreUnavailable as error:
-        fail(str(error), EXIT_UNAVAILABLE)
-    except (StoreRefused, FileNotFoundError) as error:
-        fail(str(error))
-    except ValueError, LookupError, TypeError:
-        fail(
-            f"{tier.url}{CLUSTER_KEY} has no cluster ID: it is damaged, or was written by another program"
-        )
+    return shipments
 
 
 def parse_bucket(url: str) -> Place:
     """Parse an S3 URL, or exit with a usage error."""
-    try:
+    with exit_on_error():
         place = parse_place(url)
-    except BadStoreLocation as error:
-        fail(str(error), EXIT_USAGE)
     if place.scheme != "s3":
         fail(f"{url}: this command needs an S3 bucket, not a directory", EXIT_USAGE)
     return place

@@ -3,8 +3,8 @@
 import pytest
 
 from raftlock.admin.replay import changes, locks_of
-from raftlock.audit.query.lock_history import LockHistory
-from raftlock.audit.query.report import Tally
+from raftlock.audit.analysis.lock_history import LockHistory
+from raftlock.audit.analysis.report import Tally
 from raftlock.cli.audit.history import in_words
 from raftlock_wire.messages import Op
 from tests.unit.audit.query.test_rows import of_entry

@@ -3,8 +3,8 @@
 import pytest
 
 from raftlock.audit import encode_results
-from raftlock.audit.query.key_history import key_lives
-from raftlock.audit.query.report import Tally
+from raftlock.audit.analysis.key_history import key_lives
+from raftlock.audit.analysis.report import Tally
 from raftlock.cli.audit.history import in_words
 from raftlock_wire import requests as r
 from raftlock_wire.keys import Delete, Put, Range, Txn

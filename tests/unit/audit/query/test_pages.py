@@ -1,4 +1,4 @@
-"""Pages of a node's records: whatever ends a page, all pages together are the same, and they are the union's."""
+"""Pages of a node's records: whatever ends a page, all pages together are the same."""
 
 import random
 from collections.abc import Callable, Iterator
@@ -14,7 +14,6 @@ from raftlock.audit import AuditDamaged, AuditLog, CutRule
 from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.merge import Disk, rows
 from raftlock.audit.query.pages import Bounds, Page, PageReader, Place
-from raftlock.audit.query.remote import POLLS_MAX, Remote, last_rows
 from raftlock.audit.segments.format import BLOCK_HEADER_SIZE
 from raftlock.audit.segments.reader import Directory
 from raftlock.storage.disk_os import OsDisk
@@ -82,23 +81,6 @@ def decoded(page: Page) -> list[Row]:
     return [unpack(row) for row in page.rows]
 
 
-def asked_of(
-    directory: Directory, of: Bounds, applied_index: int
-) -> Callable[[RowFilter, int, int], Any]:
-    """Return what asks this directory as a node is asked that has applied so much."""
-    reader = PageReader(directory)
-
-    class Answered:
-        def __init__(self, page: Page) -> None:
-            self.applied_index = applied_index
-            self.spans, self.complete, self.records = page.spans, page.complete, decoded(page)
-            self.next_index, self.next_position = page.next
-
-    return lambda question, index, position: Answered(
-        reader.read(question, Place(index, position), of)
-    )
-
-
 def as_wire(found: list[Row]) -> list[Row]:
     """Return rows as they come over the network: lists are tuples there."""
     return [{k: tuple(v) if isinstance(v, list) else v for k, v in row.items()} for row in found]
@@ -117,78 +99,6 @@ def test_wherever_pages_end_the_records_are_the_same(
     assert [row for page in pages for row in decoded(page)] == expected
     covered = [i for page in pages for first, last in page.spans for i in range(first, last + 1)]
     assert covered == list(range(1, last_index + 1))
-
-
-@settings(max_examples=examples(20))
-@given(question=QUESTIONS, of=bounds(), seed=st.integers(0, 1 << 20))
-def test_nodes_far_away_are_a_source_like_disks(
-    tmp_path_factory: pytest.TempPathFactory, question: RowFilter, of: Bounds, seed: int
-) -> None:
-    """Two nodes with holes, asked for pages: the same rows and the same missing indexes as of their disks."""
-    rng = random.Random(seed)
-    where = tmp_path_factory.mktemp("far")
-    nodes = [
-        node(where / str(i), {name: data for name, data in FILES if rng.random() < 0.7})
-        for i in range(2)
-    ]
-    near, far = Cost(), Cost()
-
-    on_disk = list(rows(question, near, archive=None, nodes=[*map(Disk, nodes)]))
-    ends = [n.segments()[-1][1] for n in nodes]
-    remotes = [Remote(asked_of(n, of, end)) for n, end in zip(nodes, ends, strict=True)]
-    asked = rows(question, far, archive=None, nodes=remotes)
-
-    assert (list(asked), far.missing) == (as_wire(on_disk), near.missing)
-
-
-@settings(max_examples=examples(20))
-@given(lines=st.integers(0, 30), resource=st.sampled_from((None, "a", "nobody")), of=bounds())
-def test_the_last_rows_are_the_last(
-    whole: Directory, last_index: int, lines: int, resource: str | None, of: Bounds
-) -> None:
-    """As many as asked for, or all there are; what comes next begins behind them."""
-    question = RowFilter(resource=resource)
-    everything = as_wire(list(rows(question, Cost(), archive=None, nodes=[Disk(whole)])))
-
-    found, place, _ = last_rows(asked_of(whole, of, last_index), question, lines)
-
-    assert found == (everything[-lines:] if lines else [])
-    assert decoded(PageReader(whole).read(question, Place(*place), Bounds())) == []
-
-
-@pytest.mark.parametrize("looks", [0, 3, POLLS_MAX, POLLS_MAX + 1])
-def test_a_node_that_was_just_started_is_waited_for(
-    whole: Directory, last_index: int, tmp_path: Path, looks: int
-) -> None:
-    """It has applied its log again, and shows finished segments alone at first: the last hour is not empty."""
-    finished, waited = node(tmp_path, dict(FILES)), []
-    early, late = (asked_of(one, Bounds(), last_index) for one in (finished, whole))
-
-    def ask(question: RowFilter, index: int, position: int) -> Any:
-        return (early if len(waited) < looks else late)(question, index, position)
-
-    cost = Cost()
-    found = list(rows(RowFilter(), cost, archive=None, nodes=[Remote(ask, waited.append)]))
-    waited.clear()
-    last, _, is_all = last_rows(ask, RowFilter(), 2, waited.append)
-
-    everything = as_wire(list(rows(RowFilter(), Cost(), archive=None, nodes=[Disk(whole)])))
-    end = finished.segments()[-1][1]
-    if looks <= POLLS_MAX:
-        assert (found, cost.missing, last, is_all) == (everything, [], everything[-2:], True)
-    else:
-        assert found == [row for row in everything if row["index"] <= end]
-        assert (cost.missing, is_all) == ([(end + 1, 0)], False)
-
-
-def test_a_node_that_nobody_leads_says_what_it_does_not_show(tmp_path: Path) -> None:
-    """It was started and has applied nothing: what came behind its finished segments is not told, and not empty."""
-    directory, cost = node(tmp_path, dict(FILES)), Cost()
-    remote = Remote(asked_of(directory, Bounds(), 0), lambda _: None)
-
-    list(rows(RowFilter(), cost, archive=None, nodes=[remote]))
-
-    assert cost.missing == [(directory.segments()[-1][1] + 1, 0)]
 
 
 def one_segment(folder: Path, *, block_size: int) -> Directory:
@@ -229,31 +139,6 @@ def test_the_block_that_is_not_full_is_told(tmp_path: Path) -> None:
     )
 
     assert (page.complete, page.spans) == (True, [(1, len(records()))])
-
-
-@pytest.mark.parametrize("of", [Bounds(), Bounds(files=1)])
-def test_the_last_rows_are_looked_for_back_to_the_first(
-    whole: Directory, last_index: int, of: Bounds
-) -> None:
-    """A record of long ago is found, however few are asked for, and however many pages lie between."""
-    everything = as_wire(list(rows(RowFilter(), Cost(), archive=None, nodes=[Disk(whole)])))
-    last_of = {row["token"]: row for row in everything if row.get("token")}
-    oldest = min(last_of.values(), key=lambda row: int(row["index"]))
-
-    found, *_ = last_rows(asked_of(whole, of, last_index), RowFilter(token=oldest["token"]), 1)
-
-    assert (found, oldest["index"] < 250) == ([oldest], True)
-
-
-def test_the_last_rows_are_looked_for_beyond_a_hole(tmp_path: Path) -> None:
-    """Older records that a node has are found, although it lacks some in between."""
-    directory = node(tmp_path, dict([*FILES[:5], *FILES[-2:]]))
-    first = next(rows(RowFilter(operation="offer"), Cost(), archive=None, nodes=[Disk(directory)]))
-
-    ask = asked_of(directory, Bounds(), directory.segments()[-1][1])
-    found, *_ = last_rows(ask, RowFilter(token=first["token"]), 50)
-
-    assert as_wire([first]) == found[:1]
 
 
 def test_what_grows_is_there_in_the_next_page(tmp_path: Path) -> None:

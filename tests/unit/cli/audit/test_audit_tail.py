@@ -14,8 +14,9 @@ from click.testing import CliRunner, Result
 
 from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.segments.format import HEADER_SIZE, open_name
+from raftlock.audit.sources.nodes import Failover
 from raftlock.cli.audit.sources import nodes as audit_nodes
-from raftlock.cli.audit.sources.nodes import AnyNode, open_nodes
+from raftlock.cli.audit.sources.nodes import open_nodes
 from raftlock.cli.main import main
 from raftlock.client import AuditPage, NodeStatus
 from raftlock.client.net.node_pages import NodePages
@@ -185,10 +186,10 @@ def test_nodes_of_two_clusters_are_not_one_audit(recorders: dict[str, Recorder])
 
 def test_another_node_takes_over(recorders: dict[str, Recorder]) -> None:
     """One that answered is asked again, until it does no more."""
-    with closing(AnyNode(open_nodes(",".join(recorders), 10.0), 10.0)) as nodes:
+    with closing(Failover(open_nodes(",".join(recorders), 10.0))) as nodes:
 
         def asked() -> list[str]:
-            nodes.ask(RowFilter(), 1, 0)
+            nodes.page(RowFilter(), 1, 0)
             return [address for address, node in recorders.items() if node.seen(Op.AUDIT_READ)]
 
         first, again = asked(), asked()

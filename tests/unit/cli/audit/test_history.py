@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.query.lock_history import CHANGES_MAX, Force, Holding, LockHistory, Waiting
+from raftlock.audit.analysis.lock_history import CHANGES_MAX, Force, Holding, LockHistory, Waiting
 from raftlock.audit.query.schema import SCHEMA, rows_from_table
 from raftlock.audit.segments.reader import Directory
 from raftlock.cli.audit import tail as audit_tail

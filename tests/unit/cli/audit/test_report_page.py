@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.audit.query.report import Tally
+from raftlock.audit.analysis.report import Tally
 from raftlock.cli.audit.output.report_page import page
 from raftlock.cli.audit.output.report_plots import TICKS, clock_labels, duration_labels, scale
 from raftlock.cli.audit.output.report_text import in_words, time_span

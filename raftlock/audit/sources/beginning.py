@@ -4,7 +4,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from raftlock.audit.segments.format import AuditDamaged, decode_header
+from raftlock.audit.segments.format import AuditDamaged
 from raftlock.audit.segments.reader import Directory, Follower
 from raftlock.audit.stores.manifest import RECORDS, parse_key
 from raftlock.audit.stores.store import ObjectStore
@@ -39,7 +39,7 @@ def beginning_of_directory(directory: Directory) -> Beginning | None:
     for _, _, name in directory.segments():
         # Skip a deleted or damaged segment. Reading its records reports the problem.
         with suppress(AuditDamaged, FileNotFoundError):
-            header = decode_header(directory.head(name), file=name)
+            header = directory.header(name)
             return beginning_at(header.first, header.first_wall_us)
     record = next(Follower(directory).poll(), None)
     return None if record is None else beginning_at(record.entry.index, record.entry.wall_us)

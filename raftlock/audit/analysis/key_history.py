@@ -6,8 +6,8 @@ Rows are consumed in log order, and a key is yielded when it is deleted.
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from raftlock.audit.analysis.lock_history import EXPIRED, OPEN, UNKNOWN
 from raftlock.audit.query import key_rows
-from raftlock.audit.query.lock_history import EXPIRED, OPEN, UNKNOWN
 from raftlock.audit.query.rows import Row
 
 DELETED = "deleted"

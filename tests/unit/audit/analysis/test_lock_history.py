@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.audit import Recorded
-from raftlock.audit.query.lock_history import Episode, Holding, LockHistory, Waiting
-from raftlock.audit.query.report import Tally
+from raftlock.audit.analysis.lock_history import Episode, Holding, LockHistory, Waiting
+from raftlock.audit.analysis.report import Tally
 from raftlock.audit.query.rows import iso, rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
 from raftlock.audit.segments.results import encode_results

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.query.dataset import Readers, dataset_of
+from raftlock.audit.analysis.dataset import Readers, dataset_of
 from raftlock.audit.query.parquet_scan import Cost, RowFilter, ShippedRecords
+from raftlock.audit.sources.logs import Sources
 from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import RECORDS, shipped
 from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
-from raftlock.cli.audit.sources.logs import Sources
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import files_of_days, node
 
@@ -340,7 +340,7 @@ def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path], to:
 PIPE = """
 import contextlib, os, pathlib, sys, threading, time
 import duckdb
-from raftlock.audit.query.dataset import Readers, dataset_of_file
+from raftlock.audit.analysis.dataset import Readers, dataset_of_file
 pipe = pathlib.Path(sys.argv[1])
 pipe.touch()
 connection = duckdb.connect()

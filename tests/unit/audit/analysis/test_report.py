@@ -6,14 +6,14 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.audit.query.lock_history import (
+from raftlock.audit.analysis.lock_history import (
     EXPIRED,
     NOT_TAKEN_UP,
     Holding,
     LockHistory,
     milliseconds,
 )
-from raftlock.audit.query.report import BINS_MAX, BoundedTable, LockUsage, Tally, Timeline
+from raftlock.audit.analysis.report import BINS_MAX, BoundedTable, LockUsage, Tally, Timeline
 from raftlock.audit.query.rows import rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
 from raftlock.audit.segments.reader import missing_text

@@ -1,0 +1,1 @@
+"""What is derived from rows: histories of locks and keys, usage reports, and SQL."""

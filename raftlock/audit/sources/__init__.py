@@ -1,0 +1,1 @@
+"""Where records are read from: data directories, nodes and object stores, sorted by log."""

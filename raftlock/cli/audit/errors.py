@@ -1,0 +1,24 @@
+"""The exit codes of the errors that sources and stores raise."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from raftlock.audit.sources.errors import MixedSources, NodeError, SourceError
+from raftlock.audit.stores.store import BadStoreLocation, StoreRefused, StoreUnavailable
+from raftlock.cli.output import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail
+
+
+@contextmanager
+def exit_on_error(*others: type[Exception]) -> Iterator[None]:
+    """Turn the error of a source or a store, or one of `others`, into a message and an exit code."""
+    errors: tuple[type[Exception], ...] = (SourceError, StoreRefused, *others)
+    try:
+        yield
+    except (BadStoreLocation, MixedSources) as error:
+        fail(str(error), EXIT_USAGE)
+    except StoreUnavailable as error:
+        fail(str(error), EXIT_UNAVAILABLE)
+    except NodeError as error:
+        fail(str(error), EXIT_ERROR if error.is_forbidden else EXIT_UNAVAILABLE)
+    except errors as error:
+        fail(str(error))
