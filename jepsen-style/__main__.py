@@ -14,7 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from chaos import known_bad, large_table, network
+from bench.harness import namespaces
+from chaos import known_bad, large_table
 from chaos.abuse import command as abuse
 from chaos.audit import command as audit
 from chaos.conductor import Conductor, Options
@@ -87,7 +88,7 @@ def main() -> int:
     if options.large_table and options.shards > 1:
         parser.error("--large-table checks one cluster's table, so it cannot be used with --shards")
     proxies = options.proxies
-    if not proxies and (why := network.enter()):
+    if not proxies and (why := namespaces.enter()):
         print(f"no network namespaces: {why}; using TCP proxies between the nodes instead")
         proxies = True
     folder = options.folder or Path(tempfile.mkdtemp(prefix="raftlock-chaos-"))

@@ -70,8 +70,9 @@ def run(options: argparse.Namespace) -> int:
         places, known = list(LOOPBACK), dict(SIGNALS)
         if "cut" in names:
             # All systems and faults of a run then use this network, so that they are comparable.
-            network = stack.enter_context(namespaces.network(len(LOOPBACK)))
-            places, known["cut"] = network.places, Partition(network)
+            nodes = stack.enter_context(namespaces.bridged(range(1, len(LOOPBACK) + 1)))
+            places = [Place(namespaces.address(n), node.prefix) for n, node in nodes.items()]
+            known["cut"] = Partition(list(nodes.values()))
         faults = {name: known[name] for name in names}
         systems: list[Replicated] = [Raftlock(), *peers]
         results = {s.name: measure(s, places, faults, options, violations) for s in systems}

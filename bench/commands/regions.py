@@ -17,6 +17,7 @@ from typing import Any
 
 import uvloop
 
+from bench.harness import namespaces
 from bench.harness.servers import servers
 from bench.harness.timeouts import within
 from bench.loads.checked import Observations
@@ -51,11 +52,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
+    if problem := namespaces.missing():
+        raise UsageError(f"cannot create the regions: {problem}")
     with contextlib.ExitStack() as stack:
         try:
             network = stack.enter_context(wide_area(3, round_trip_s=options.round_trip_ms / 1e3))
         except OSError as error:
-            raise UsageError(f"cannot create the regions, which needs root: {error}") from error
+            raise UsageError(f"cannot create the regions: {error}") from error
         endpoints = stack.enter_context(_nodes(network.regions))
         results = uvloop.run(Trial(network, endpoints).run(options))
     show(results)
@@ -77,11 +80,11 @@ def _nodes(regions: list[Region]) -> Iterator[list[str]]:
         ]
         for one in regions
     ]  # fmt: skip
-    with (
-        tempfile.TemporaryDirectory(prefix="raftlock-bench-") as folder,
-        servers(commands, Path(folder)),
-    ):
-        yield [f"{one.place.host}:{CLIENT_PORT}" for one in regions]
+    with tempfile.TemporaryDirectory(prefix="raftlock-bench-") as folder:
+        (first := Path(folder, "node-1")).mkdir(mode=0o700)
+        (first / "new-cluster").touch()
+        with servers(commands, Path(folder)):
+            yield [f"{one.place.host}:{CLIENT_PORT}" for one in regions]
 
 
 class Trial:

@@ -1,10 +1,11 @@
 """Faults that can be injected into a node and healed."""
 
 import signal
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from bench.harness.namespaces import Network
+from bench.harness.namespaces import Namespace
 from bench.harness.servers import Servers
 
 
@@ -41,13 +42,13 @@ class Pause:
 class Partition:
     """All packets to and from the node are dropped. No connection is closed."""
 
-    network: Network
+    nodes: Sequence[Namespace]
 
     def inject(self, _servers: Servers, node: int, /) -> None:
-        self.network.cut(node)
+        self.nodes[node].filter(["iif != lo drop"], ["oif != lo drop"])
 
     def heal(self, _servers: Servers, node: int, /) -> None:
-        self.network.join(node)
+        self.nodes[node].filter()
 
 
 KILL = Exit(signal.SIGKILL)

@@ -1,122 +1,127 @@
-"""A network namespace for each node, for partitions that cannot affect the host.
+"""Anonymous network namespaces, for the benchmarks, the chaos runs and the tests that drop packets.
 
-The benchmark first re-executes itself in an anonymous namespace (`enter`), so the kernel
-removes the whole network however the run ends.
+A namespace lives only as long as a descriptor or a process refers to it. So the kernel removes
+everything however a run ends, and the host's own network is never touched.
 """
 
 import os
 import shutil
-import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from bench.harness.servers import Place
-from raftlock.cli.supervise.child import die_with_parent
+from bench.harness.shell import ToolFailed, run
 
-SUBNET = "10.78.0"
+SUBNET = "10.77.0"
 CLIENTS = f"{SUBNET}.254"
-MARK = "RAFTLOCK_BENCH_NAMESPACE"
-TOOLS = ("unshare", "nsenter", "ip", "nft")
-SEARCHED = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
+"""The address of the bridge, from which the clients connect."""
+MARK = "BENCH_PRIVATE_NAMESPACE"
+TOOLS = {
+    "unshare": "util-linux",
+    "nsenter": "util-linux",
+    "ip": "iproute2",
+    "tc": "iproute2",
+    "nft": "nftables",
+}
+"""The programs that are needed, and their Debian packages."""
+_OWN = "/proc/thread-self/ns/net"
+
+
+def missing() -> str:
+    """Return why namespaces cannot be used here, or "". Add the tools' directories to PATH."""
+    if os.geteuid() != 0:
+        return "network namespaces need root"
+    if "/usr/sbin" not in os.get_exec_path():
+        os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), "/usr/sbin", "/sbin"])
+    for tool, package in TOOLS.items():
+        if shutil.which(tool) is None:
+            return f"{tool} is not installed (Debian: {package})"
+    try:
+        run("unshare", "--net", "--mount", "true")
+    except ToolFailed as error:
+        return str(error)
+    return ""
 
 
 def enter() -> str:
-    """Re-execute in a private namespace and return "" there, or return why that is impossible."""
+    """Re-execute in private network and mount namespaces and return "" there, or return why not."""
     if os.environ.get(MARK):
         return ""
-    if os.geteuid() != 0:
-        return "network namespaces need root"
-    for tool in TOOLS:
-        if shutil.which(tool, path=SEARCHED) is None:
-            return f"{tool} is not installed"
-    try:
-        run("unshare", "--net", "true")
-    except OSError as error:
-        return str(error)
-    os.environ |= {MARK: "1", "PATH": SEARCHED}
+    if problem := missing():
+        return problem
+    os.environ[MARK] = "1"
     # This call does not return.
-    return os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.orig_argv[1:]])
-
-
-def run(*command: str, given: str | None = None) -> None:
-    """Run a tool. Raise OSError with its message if it fails."""
-    done = subprocess.run(command, input=given, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise OSError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
-
-
-class Network:
-    """A bridge for the clients, and a namespace for each node, held open by a sleeping process."""
-
-    def __init__(self, nodes: int) -> None:
-        self._nodes = range(nodes)
-        self._holders: list[subprocess.Popen[bytes]] = []
-
-    @property
-    def places(self) -> list[Place]:
-        return [Place(host=_host(node), prefix=self._inside(node)) for node in self._nodes]
-
-    def _inside(self, node: int) -> tuple[str, ...]:
-        return ("nsenter", "--target", str(self._holders[node].pid), "--net")
-
-    def up(self) -> None:
-        run("ip", "link", "set", "lo", "up")
-        run("ip", "link", "add", "bench0", "type", "bridge")
-        run("ip", "addr", "add", f"{CLIENTS}/24", "dev", "bench0")
-        run("ip", "link", "set", "bench0", "up")
-        for node in self._nodes:
-            # The shell prints a line once the namespace exists.
-            holder = subprocess.Popen(
-                ["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"],
-                stdout=subprocess.PIPE,
-                preexec_fn=die_with_parent(os.getpid()),
-            )
-            self._holders.append(holder)
-            assert holder.stdout is not None
-            holder.stdout.readline()
-            outside, inside = f"bench-{node}", f"node-{node}"
-            run("ip", "link", "add", outside, "type", "veth", "peer", "name", inside)
-            run("ip", "link", "set", inside, "netns", str(holder.pid))
-            run("ip", "link", "set", outside, "master", "bench0", "up")
-            enter_it = self._inside(node)
-            run(*enter_it, "ip", "link", "set", "lo", "up")
-            run(*enter_it, "ip", "addr", "add", f"{_host(node)}/24", "dev", inside)
-            run(*enter_it, "ip", "link", "set", inside, "up")
-
-    def down(self) -> None:
-        """Kill the sleeping processes, which removes their namespaces."""
-        for holder in self._holders:
-            holder.kill()
-            holder.wait()
-            assert holder.stdout is not None
-            holder.stdout.close()
-
-    def cut(self, node: int) -> None:
-        """Silently drop all traffic to and from a node."""
-        run(*self._inside(node), "nft", "--file", "-", given=CUT)
-
-    def join(self, node: int) -> None:
-        run(*self._inside(node), "nft", "delete", "table", "inet", "bench")
-
-
-CUT = """
-table inet bench {
-  chain input { type filter hook input priority 0; iif lo accept; drop; }
-  chain output { type filter hook output priority 0; oif lo accept; drop; }
-}
-"""
-
-
-def _host(node: int) -> str:
-    return f"{SUBNET}.{node + 1}"
+    return os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.orig_argv[1:]])
 
 
 @contextmanager
-def network(nodes: int) -> Iterator[Network]:
-    built = Network(nodes)
+def _returning() -> Iterator[None]:
+    """Move the calling thread back to its present namespace after the block."""
+    before = os.open(_OWN, os.O_RDONLY)
     try:
-        built.up()
-        yield built
+        yield
     finally:
-        built.down()
+        os.setns(before, os.CLONE_NEWNET)
+        os.close(before)
+
+
+class Namespace:
+    """A new namespace with only a loopback device."""
+
+    def __init__(self) -> None:
+        with _returning():
+            os.unshare(os.CLONE_NEWNET)
+            self._descriptor = os.open(_OWN, os.O_RDONLY)
+        self.path = f"/proc/{os.getpid()}/fd/{self._descriptor}"
+        self.prefix = ("nsenter", f"--net={self.path}")
+        """What to put before a command so that it runs inside."""
+        self.run("ip", "link", "set", "lo", "up")
+
+    def close(self) -> None:
+        os.close(self._descriptor)
+
+    def run(self, *command: str, given: str | None = None) -> str:
+        """Run a tool inside."""
+        return run(*self.prefix, *command, given=given)
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """Move the calling thread inside. The sockets and processes that it creates stay there."""
+        with _returning():
+            os.setns(self._descriptor, os.CLONE_NEWNET)
+            yield
+
+    def filter(self, incoming: Iterable[str] = (), outgoing: Iterable[str] = ()) -> None:
+        """Replace the nftables rules, in one transaction. Without any, every packet passes."""
+        lines = ["flush ruleset", "add table inet faults"]
+        for hook, rules in (("input", incoming), ("output", outgoing)):
+            lines += [f"add chain inet faults {hook} {{ type filter hook {hook} priority 0; }}"]
+            lines += [f"add rule inet faults {hook} {rule}" for rule in rules]
+        self.run("nft", "--file", "-", given="\n".join(lines) + "\n")
+
+
+def address(node_id: int) -> str:
+    """Return the address of a node on the bridge. IDs begin at 1."""
+    return f"{SUBNET}.{node_id}"
+
+
+@contextmanager
+def bridged(node_ids: Iterable[int]) -> Iterator[dict[int, Namespace]]:
+    """Yield a namespace for each node, whose device `eth0` is on one bridge. Call `enter` first."""
+    run("ip", "link", "set", "lo", "up")
+    run("ip", "link", "add", "bridge0", "type", "bridge")
+    run("ip", "addr", "add", f"{CLIENTS}/24", "dev", "bridge0")
+    run("ip", "link", "set", "bridge0", "up")
+    nodes: dict[int, Namespace] = {}
+    try:
+        for node_id in node_ids:
+            node = nodes[node_id] = Namespace()
+            outside = f"veth{node_id}"
+            run("ip", "link", "add", outside, "type", "veth", "peer", "eth0", "netns", node.path)
+            run("ip", "link", "set", outside, "master", "bridge0", "up")
+            node.run("ip", "addr", "add", f"{address(node_id)}/24", "dev", "eth0")
+            node.run("ip", "link", "set", "eth0", "up")
+        yield nodes
+    finally:
+        for node in nodes.values():
+            node.close()

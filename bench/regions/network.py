@@ -8,11 +8,9 @@ import asyncio
 import contextlib
 import fcntl
 import os
-import shutil
 import struct
 import subprocess
 import sys
-import threading
 from collections.abc import Awaitable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -20,7 +18,7 @@ from typing import Any
 
 import uvloop
 
-from bench.harness.namespaces import SEARCHED, run
+from bench.harness.namespaces import Namespace
 from bench.harness.servers import Place
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x4004_54CA, 0x0001, 0x1000
@@ -33,38 +31,26 @@ class Region:
 
     def __init__(self, number: int, stack: contextlib.ExitStack) -> None:
         self.number = number
-        self._thread = stack.enter_context(ThreadPoolExecutor(1))
-        self.device, self.place = self._thread.submit(self._create).result()
+        self._namespace = stack.enter_context(contextlib.closing(Namespace()))
+        self.place = Place(f"10.79.{number}.1", self._namespace.prefix)
+        with self._namespace.entered():
+            self.device = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
         stack.callback(os.close, self.device)
+        fcntl.ioctl(self.device, TUNSETIFF, struct.pack("16sH22x", b"wan", IFF_TUN | IFF_NO_PI))
+        self._namespace.run("ip", "addr", "add", f"{self.place.host}/16", "dev", "wan")
+        self._namespace.run("ip", "link", "set", "wan", "mtu", str(MTU), "txqlen", "10000", "up")
         self._loop = uvloop.new_event_loop()
         self._over = asyncio.Event()
-        self._thread.submit(self._serve)
+        stack.enter_context(ThreadPoolExecutor(1)).submit(self._serve)
         stack.callback(self._loop.call_soon_threadsafe, self._over.set)
 
-    def _create(self) -> tuple[int, Place]:
-        os.unshare(os.CLONE_NEWNET)
-        device = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
-        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"wan", IFF_TUN | IFF_NO_PI))
-        host, ip = f"10.79.{self.number}.1", _tool("ip")
-        run(ip, "link", "set", "lo", "up")
-        run(ip, "addr", "add", f"{host}/16", "dev", "wan")
-        run(ip, "link", "set", "wan", "mtu", str(MTU), "txqueuelen", "10000", "up")
-        namespace = f"/proc/{os.getpid()}/task/{threading.get_native_id()}/ns/net"
-        return device, Place(host, (_tool("nsenter"), f"--net={namespace}"))
-
     def _serve(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+        with self._namespace.entered(), asyncio.Runner(loop_factory=lambda: self._loop) as runner:
             runner.run(self._over.wait())
 
     def run[T](self, job: Coroutine[Any, Any, T]) -> Awaitable[T]:
         """Start a coroutine in this region. The caller's event loop can await the result."""
         return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(job, self._loop))
-
-
-def _tool(name: str) -> str:
-    if (found := shutil.which(name, path=SEARCHED)) is None:
-        raise FileNotFoundError(f"{name} is not installed")
-    return found
 
 
 class WideArea:
@@ -84,7 +70,7 @@ class WideArea:
 
 @contextlib.contextmanager
 def wide_area(count: int, *, round_trip_s: float) -> Iterator[WideArea]:
-    """Create regions that are equally far apart. Raise OSError without root, `ip` or TUN devices."""
+    """Create regions that are equally far apart. Raise OSError without TUN devices."""
     with contextlib.ExitStack() as stack:
         regions = [Region(number, stack) for number in range(count)]
         devices = [region.device for region in regions]

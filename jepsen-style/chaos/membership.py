@@ -8,8 +8,8 @@ import random
 import sys
 import time
 
+from bench.harness.shell import ToolFailed, run
 from chaos.nodes import Nodes
-from chaos.shell import ToolFailed, run
 
 BACK_S = 120.0
 """How long a node may take to catch up when all faults are undone: one that has not by then never will."""

@@ -11,8 +11,8 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from bench.harness.shell import ToolFailed, run
 from chaos.network import die_with_parent
-from chaos.shell import ToolFailed, run
 from chaos.wiring import Places, in_shards
 
 DISK_MIB = 192

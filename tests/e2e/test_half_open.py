@@ -5,18 +5,16 @@ this machine notices.
 """
 
 import asyncio
-import ctypes
 import json
-import os
 import shutil
-import subprocess
-import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from bench.harness.namespaces import Namespace, missing
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -28,53 +26,29 @@ from tests.tools import unavailable
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("half_open"), pytest.mark.slow]
 
-CLONE_NEWNET = 0x40000000
 SLACK_S = 10.0
 """How much later than the silence allowed a machine under load may be."""
 
 
 @pytest.fixture
-def network() -> Iterator[None]:
+def network() -> Iterator[Namespace]:
     """A network of this thread's own, with a loopback and nothing else: processes started meanwhile are in it."""
     if not shutil.which("nft") or not shutil.which("ip"):
         unavailable("nft and ip are needed to drop packets")
-    libc = ctypes.CDLL(None, use_errno=True)
-    before = os.open(f"/proc/self/task/{threading.get_native_id()}/ns/net", os.O_RDONLY)
-    try:
-        if libc.unshare(CLONE_NEWNET):
-            pytest.skip(f"no network namespace: {os.strerror(ctypes.get_errno())}")
-        try:
-            subprocess.run(["ip", "link", "set", "lo", "up"], check=True, capture_output=True)
-            nft("add table inet t")
-            nft("add chain inet t c { type filter hook input priority 0; }")
-            yield
-        finally:
-            assert libc.setns(before, 0) == 0
-    finally:
-        os.close(before)
+    if problem := missing():
+        pytest.skip(problem)
+    with closing(Namespace()) as namespace, namespace.entered():
+        yield namespace
 
 
-def nft(command: str) -> None:
-    """Change the rules of this network."""
-    done = subprocess.run(["nft", command], check=False, capture_output=True, text=True)
-    if done.returncode:
-        pytest.skip(f"nft {command}: {done.stderr.strip()}")
-
-
-def vanish(port: int) -> None:
-    """Let nothing pass from or to a port any more: its host is gone, and no connection is closed."""
-    nft(f"add rule inet t c tcp sport {port} drop")
-    nft(f"add rule inet t c tcp dport {port} drop")
-
-
-def vanish_from(client: RawClient) -> None:
-    """The same for one connection. The kernel may give its port to another one, a scrape's, which must not hang."""
-    nft(f"add rule inet t c tcp sport {client.port} tcp dport {client.node_port} drop")
-    nft(f"add rule inet t c tcp sport {client.node_port} tcp dport {client.port} drop")
+def between(client: RawClient) -> list[str]:
+    """Rules that drop one connection. The kernel may give its port to another one, a scrape's, which must not hang."""
+    ends = client.port, client.node_port
+    return [f"tcp sport {source} tcp dport {target} drop" for source, target in (ends, ends[::-1])]
 
 
 @pytest.fixture
-def hidden(network: None, tmp_path: Path) -> Iterator[Cluster]:
+def hidden(network: Namespace, tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes in a network of their own."""
     del network
     cluster = Cluster(tmp_path)
@@ -87,7 +61,7 @@ def hidden(network: None, tmp_path: Path) -> Iterator[Cluster]:
         cluster.stop_all()
 
 
-def test_a_half_open_client_is_given_up(hidden: Cluster) -> None:
+def test_a_half_open_client_is_given_up(network: Namespace, hidden: Cluster) -> None:
     """Clients of the protocol and of HTTP vanish with their host: after 30 s the node knows, and withdraws the wait."""
     root = hidden.http(1)
     with RawClient(hidden.endpoint(1)) as holder:
@@ -109,9 +83,9 @@ def test_a_half_open_client_is_given_up(hidden: Cluster) -> None:
             'raftlock_http_connections_refused_total{reason="silent"}',
         ):
             began = time.monotonic()
-            for client in (gone, waiting):
-                vanish_from(client)
-                client.close()
+            network.filter([*between(gone), *between(waiting)])
+            gone.close()
+            waiting.close()
         took_s = time.monotonic() - began
         becomes(hidden.http(leader), "raftlock_waiters", 0)
         served = holder.ask_until_final(Op.RELEASE, "held", held[3])
@@ -120,7 +94,7 @@ def test_a_half_open_client_is_given_up(hidden: Cluster) -> None:
     assert took_s < limits.CLIENT_SILENCE_MS / 1_000 + SLACK_S
 
 
-def test_a_half_open_link_of_a_member_is_given_up(hidden: Cluster) -> None:
+def test_a_half_open_link_of_a_member_is_given_up(network: Namespace, hidden: Cluster) -> None:
     """A follower's host vanishes: within seconds the leader gives its link up and counts it, and the others serve."""
     leader = asyncio.run(hidden.leader())
     follower = next(i for i in hidden.ids if i != leader)
@@ -128,7 +102,8 @@ def test_a_half_open_link_of_a_member_is_given_up(hidden: Cluster) -> None:
     becomes(root, f'raftlock_peer_connected{{peer="{follower}"}}', 1)
     began = time.monotonic()
     with grows(root, 'raftlock_peer_connections_refused_total{reason="silent"}'):
-        vanish(int(hidden.peer(follower).rpartition(":")[2]))
+        port = hidden.peer(follower).rpartition(":")[2]
+        network.filter([f"tcp sport {port} drop", f"tcp dport {port} drop"])
         with RawClient(hidden.endpoint(leader)) as client:
             session = client.ask_until_final(Op.OPEN_SESSION, b"v" * 16, 60_000)[2]
             granted = client.ask_until_final(Op.ACQUIRE, session, 0, 1, "r", "o", 10_000, 0, None)

@@ -15,6 +15,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from bench.harness import namespaces
 from chaos import network
 from chaos.audit.judge import AGREE, PLANTED
 from chaos.audit.run import NODES, AuditRun, Options
@@ -87,7 +88,7 @@ def main(argv: list[str]) -> int:
     parser = _arguments()
     options = parser.parse_args(argv)
     proxies = options.proxies
-    if not proxies and (why := network.enter()):
+    if not proxies and (why := namespaces.enter()):
         print(f"no network namespaces: {why}; using TCP proxies between the nodes instead")
         proxies = True
     folder = (options.folder or Path(tempfile.mkdtemp(prefix="raftlock-audit-run-"))).resolve()
@@ -101,7 +102,7 @@ def main(argv: list[str]) -> int:
     except OSError as error:
         print(f"this machine has no loopback addresses for proxies: {error}")
         return EXIT_CANNOT
-    store = make_store(folder, "127.0.0.1" if proxies else network.LAB)
+    store = make_store(folder, "127.0.0.1" if proxies else namespaces.CLIENTS)
     print(f"seed {seed}; the store is {store.how}; results are in {folder}", flush=True)
     run = AuditRun(
         Options(

@@ -11,7 +11,6 @@ OTHERS = frozenset(
     {
         "RAFTLOCK_CONFIG", "RAFTLOCK_ENDPOINTS", "RAFTLOCK_TIMEOUT", "RAFTLOCK_TOKEN", "RAFTLOCK_RESOURCE",
         "RAFTLOCK_ACCESS_KEY", "RAFTLOCK_ACCESS_KEY_FILE", "RAFTLOCK_ADVERTISE", "RAFTLOCK_VECTORS", "RAFTLOCK_TEST_S3", "RAFTLOCK_MAY_KILL",
-        "RAFTLOCK_CHAOS_NAMESPACE", "RAFTLOCK_BENCH_NAMESPACE",
     }
 )  # fmt: skip
 """Variables of other commands, the compose file, tests and tools, which a node may inherit."""
