@@ -13,12 +13,9 @@ import sys
 from typing import Any
 
 COMMANDS = (
-    *("throughput", "latency", "turnover", "contended", "renew", "expiry", "scale", "soak"),
-    *("failover", "compare", "etcd", "against", "primitives", "interfaces"),
-    *("micro", "audit-bytes", "backup", "shards", "plot"),
-    *("overload", "secured"),
-    *("clients", "regions"),
-    *("capacity", "share"),
+    *("throughput", "against", "calls", "compare", "interfaces", "etcd", "primitives"),
+    *("turnover", "expiry", "scale", "soak", "failover", "clients", "shards", "regions"),
+    *("overload", "secured", "backup", "audit-bytes", "capacity", "share", "plot"),
 )
 
 try:

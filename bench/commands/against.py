@@ -9,8 +9,9 @@ A difference is real only if the 95% interval of the ratio excludes 1; more roun
 
 Besides those of `throughput`, the workloads are: in-session and metadata (other kinds of acquire),
 mix (5% reads), skew (Zipf names), contended (an operation is a handover), turnover (see that
-command), renewed and renewed-changing (see `renew`). The last three hold --locks locks, and need
-slices of a few seconds. Renewals follow a schedule, so compare their CPU time and not their rate.
+command), renewed (each lease three times per TTL, in batches) and renewed-changing (no batch is
+repeated). The last three hold --locks locks, and need slices of a few seconds. Renewals follow a
+schedule, so compare their CPU time and not their rate.
 """
 
 import argparse

@@ -201,7 +201,6 @@ class Renewals:
         """Sorted by time, because a new batch is always due after all the others."""
         self._keep_alive_at = time.perf_counter() + KEEP_ALIVE_EVERY_S
         self.sent = 0
-        self.late_max = 0.0
         self._paused = False
 
     @contextlib.contextmanager
@@ -236,7 +235,6 @@ class Renewals:
                 intended, connection, first = self._due.popleft()
                 self._due.append((intended + self._every_s, connection, first))
                 self.sent += 1
-                self.late_max = max(self.late_max, now - intended)
                 if self._changing:
                     connection.reorder(first, self._batch)
                 connection.renew(self.sent, first, self._batch, intended)

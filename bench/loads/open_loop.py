@@ -65,8 +65,6 @@ class OpenTally:
     latencies: array[float] = field(default_factory=lambda: array("d"))
     sent: int = 0
     statuses: dict[str, int] = field(default_factory=dict)
-    late_max: float = 0.0
-    """The longest delay in sending, caused by a backlog or by a starved generator."""
     backlog_max: int = 0
     """The most operations that were due at once without a free slot."""
 
@@ -184,7 +182,7 @@ class OpenLoop:
         keep_alive_at = schedule.began + KEEP_ALIVE_EVERY_S
         while (now := time.perf_counter()) < until and not self._tally.overflowed:
             self._backlog += [schedule.time_of(i) for i in schedule.due(now)]
-            self._send(now)
+            self._send()
             if now >= keep_alive_at:
                 keep_alive_at += KEEP_ALIVE_EVERY_S
                 for connection in self._connections:
@@ -200,27 +198,25 @@ class OpenLoop:
     async def drain(self) -> None:
         """Wait a bounded time for the last answers, and count the missing ones as errors."""
         until = time.perf_counter() + DRAIN_S
-        while (now := time.perf_counter()) < until and not self._tally.overflowed:
-            self._send(now)
+        while time.perf_counter() < until and not self._tally.overflowed:
+            self._send()
             if not self._backlog and not self._unanswered:
                 break
             await asyncio.sleep(0.01)
         if self._unanswered and not self._tally.overflowed:
             self._tally.refused("not answered", self._unanswered)
         # Unsent operations are the slowest of all, so they must not vanish from the result.
-        for intended in self._backlog:
-            self._tally.refused("not sent")
-            self._tally.late_max = max(self._tally.late_max, time.perf_counter() - intended)
+        if self._backlog:
+            self._tally.refused("not sent", len(self._backlog))
 
     @property
     def _unanswered(self) -> int:
         return sum(connection.unanswered for connection in self._connections)
 
-    def _send(self, now: float) -> None:
+    def _send(self) -> None:
         backlog, tally = self._backlog, self._tally
         if not backlog:
             return
-        tally.late_max = max(tally.late_max, now - backlog[0])
         # Fill one connection at a time. Spreading each tick over all of them would make tiny
         # frames, and the generator would use more CPU than the servers.
         for connection in self._connections:

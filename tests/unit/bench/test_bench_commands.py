@@ -201,26 +201,23 @@ def test_a_soak_names_what_grows(key: str, per_hour: int) -> None:
     assert soak.judge(samples, 60)["verdict"] == f"grows: {key}"
 
 
-def test_micro_takes_every_kind_of_command_through_both_nodes(tmp_path: Path) -> None:
-    file = tmp_path / "micro.json"
+@pytest.mark.slow
+def test_calls_counts_each_operation_once_on_each_role(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "calls.json"
 
-    assert main(["micro", "--depth", "8", "--rounds", "20", "--json", str(file)]) == 0
+    assert main(["calls", "--seconds", "1", "--top", "1", "--json", str(file)]) == 0
 
-    results = json.loads(file.read_text())["results"]
-    others = {
-        "release",
-        "queued acquire",
-        "handover",
-        "expiry",
-        "logged renewal",
-        "batched renewal",
-    }
-    assert results["per_operation_us"].keys() == {"acquire", *others}
-    assert results["per_operation_us"]["acquire"]["of_acquire"] == 1
-    for stages in results["stages_us"].values():
-        assert (
-            min(node[stage] for node in stages.values() for stage in ("apply", "audit thread")) > 0
-        )
+    roles = json.loads(file.read_text())["results"]["here"]
+    leader, follower = (sum(roles[role].values()) for role in ("leader", "follower"))
+    assert leader > follower
+    output = capsys.readouterr().out
+    for calls in roles["leader"], roles["follower"]:
+        assert max(calls, key=calls.get) in output
+        # Every other operation is an acquire, and some function applies each of them once.
+        applying = [number for name, number in calls.items() if name.startswith("raftlock/locks/")]
+        assert pytest.approx(0.5, rel=0.1) in applying
 
 
 def test_the_audit_estimate_uses_the_sizes_that_audit_bytes_measures(tmp_path: Path) -> None:

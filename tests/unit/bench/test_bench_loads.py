@@ -10,7 +10,6 @@ from typing import Any, cast
 
 import pytest
 
-from bench.commands import latency
 from bench.loads import leases, turnover
 from bench.loads.background import RoamingSession
 from bench.loads.checked import Observations
@@ -67,17 +66,6 @@ async def test_an_open_loop_releases_long_leases_that_a_soak_would_take_for_a_le
     await paced(node := GrantingNode(), 16, ttl_ms=3_600_000)
 
     assert len(node.sent(Op.RELEASE)) == len(node.sent(Op.ACQUIRE)) > 0
-
-
-@pytest.mark.parametrize(("slower", "per_second"), [(0.0, 100), (1.0, 34)])
-def test_an_open_loop_that_falls_behind_reports_less_than_its_rate(
-    slower: float, per_second: int
-) -> None:
-    tally = OpenTally()
-    tally.intended.extend(n / 100 for n in range(200))
-    tally.latencies.extend(slower * at for at in tally.intended)
-
-    assert latency.figures(tally, 1.0)["operations_per_second"] == per_second
 
 
 async def test_a_roaming_session_repeats_at_the_next_node_what_had_no_answer() -> None:

@@ -1,0 +1,1 @@
+"""What `calls` injects into the nodes."""

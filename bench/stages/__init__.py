@@ -1,1 +1,0 @@
-"""The stages of a request, run in one process for `micro`."""
