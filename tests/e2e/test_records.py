@@ -17,7 +17,7 @@ import pytest
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import encode_cluster
-from raftlock.cli.audit.output.escaping import said
+from raftlock.cli.audit.output.escaping import without_empty
 from raftlock.client import AsyncClient, AuditQuestion, Client
 from raftlock.client.net.node_pages import NodePages
 from raftlock_wire.messages import Op
@@ -46,12 +46,12 @@ def told(cluster: Cluster, node_id: int, **wanted: Any) -> list[Row]:
     """Return the records that one node tells."""
     node = NodePages(cluster.endpoint(node_id), timeout_s=10)
     page = node.page(AuditQuestion(**wanted))
-    found = [*map(said, page.records)]
+    found = [*map(without_empty, page.records)]
     while not page.complete:
         page = node.page(
             AuditQuestion(**wanted), from_index=page.next_index, from_position=page.next_position
         )
-        found += map(said, page.records)
+        found += map(without_empty, page.records)
     node.close()
     return found
 
@@ -148,7 +148,7 @@ async def test_pages_and_a_shipped_prefix_are_one(clock: WallClock, tmp_path: Pa
     question = ("--resource", "r7", "--format", "json")
 
     with Client([cluster.endpoint(2)]) as whole:
-        found = [*map(said, whole.audit_records(AuditQuestion(resource="r7")))]
+        found = [*map(without_empty, whole.audit_records(AuditQuestion(resource="r7")))]
     by_turns = pages_by_turns(cluster, AuditQuestion(resource="r7"), limit=97)
     on_disk = cli(cluster, "audit", "query", *question, "--data", cluster.folder / "node-3")
     shipped = cli(
@@ -181,7 +181,7 @@ def pages_by_turns(cluster: Cluster, question: AuditQuestion, *, limit: int) -> 
         page = nodes[asked % 3].page(
             question, from_index=index, from_position=position, limit=limit
         )
-        found += map(said, page.records)
+        found += map(without_empty, page.records)
         index, position, complete = page.next_index, page.next_position, page.complete
         asked += 1
     for node in nodes:

@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.manifest import Shipped
-from raftlock.audit.stores.restore import Thawing, thaw
+from raftlock.audit.stores.restore import ThawCounts, thaw
 from raftlock.audit.stores.s3 import BucketStore
 from raftlock.cli.main import main
 from tests.e2e.moto_store import MotoStore, moto
@@ -83,7 +83,7 @@ def test_the_archive_tiers_of_intelligent_tiering_are_restored(moto: MotoStore) 
         store.add_response(
             "restore_object", {}, {"Bucket": "cold", "Key": "archived", "RestoreRequest": request}
         )
-        found = thaw(client, "cold", "", objects, days=7, speed="bulk", ask=True)
+        found = thaw(client, "cold", "", objects, days=7, speed="bulk", should_request=True)
         store.assert_no_pending_responses()
 
-    assert found == Thawing(readable=1, under_way=1, frozen=1, frozen_size=10)
+    assert found == ThawCounts(readable=1, under_way=1, frozen=1, frozen_size=10)

@@ -33,7 +33,7 @@ class Readers:
     """
 
     def __init__(self) -> None:
-        self.over = False
+        self.closed = False
         """Set when the result is complete, after which new reads fail."""
         self.failure: Exception | None = None
         """The exception that ended a scan. The engine only receives it as a formatted traceback."""
@@ -43,13 +43,13 @@ class Readers:
         """Track an object that is passed to pyarrow."""
         self._used.append(weakref.ref(used))
 
-    def leave(self, error: BaseException | None = None, limit_s: float = DRAIN_TIMEOUT_S) -> bool:
+    def drain(self, error: BaseException | None = None, limit_s: float = DRAIN_TIMEOUT_S) -> bool:
         """Wait until pyarrow has released every tracked object. Return False on timeout.
 
         The engine must already be closed. The frames of `error`, the exception being propagated,
         are cleared so that its traceback does not keep the objects alive.
         """
-        self.over, self.failure = True, None
+        self.closed, self.failure = True, None
         while error is not None:
             clear_frames(error.__traceback__)
             error = error.__cause__ or error.__context__
@@ -71,7 +71,7 @@ class PartFile(RangeFile):
         readers.add(self)
 
     def read(self, size: int | None = -1) -> bytes:
-        if self._readers.over:
+        if self._readers.closed:
             raise OSError("the answer is complete")
         return super().read(size)
 
@@ -137,7 +137,7 @@ class Scan:
         try:
             yield from batches
         except Exception as error:
-            if not self._readers.over:
+            if not self._readers.closed:
                 self._readers.failure = error
             raise
 
@@ -182,6 +182,6 @@ def _distinct_objects(archive: ShippedRecords) -> Iterator[Shipped]:
     for one in archive.objects():
         # Skip objects whose range is already covered, so that rows are not counted twice. `verify`
         # reports such duplicates.
-        if one.last > covered and archive.hour_fits(one):
+        if one.last > covered and archive.hour_matches(one):
             yield one
         covered = max(covered, one.last)

@@ -17,7 +17,7 @@ _ENDS = {key_rows.LEASE_EXPIRED: EXPIRED, key_rows.LEASE_REVOKED: REVOKED}
 
 
 @dataclass(slots=True, kw_only=True)
-class KeyLife:
+class KeyLifetime:
     """One key, from its creation to its deletion."""
 
     key: str
@@ -39,18 +39,18 @@ class KeyLife:
     """The address of the client that deleted it."""
 
 
-def key_lives(name: str, rows: Iterable[Row]) -> Iterator[KeyLife]:
+def key_lifetimes(name: str, rows: Iterable[Row]) -> Iterator[KeyLifetime]:
     """Yield the lives of the key `name` and of the keys under `name/`, the unfinished ones last."""
-    alive: dict[str, KeyLife] = {}
-    queue: dict[str, KeyLife] = {}
+    alive: dict[str, KeyLifetime] = {}
+    queue: dict[str, KeyLifetime] = {}
     for row in rows:
         key = row.get("resource", "")
-        is_ours = key == name or key.startswith(f"{name}/")
-        if row["operation"] not in ("put", "delete") or not is_ours:
+        is_selected = key == name or key.startswith(f"{name}/")
+        if row["operation"] not in ("put", "delete") or not is_selected:
             continue
         if key in alive and alive[key].create_revision != row["token"]:
             alive[key].end = UNKNOWN
-            _leave(queue, key, None)
+            _dequeue(queue, key, None)
             yield alive.pop(key)
         if key not in alive:
             alive[key] = _first_seen(row)
@@ -58,27 +58,29 @@ def key_lives(name: str, rows: Iterable[Row]) -> Iterator[KeyLife]:
             if alive[key].since and alive[key].lease and key != name:
                 alive[key].first_in_line = not queue
                 queue[key] = alive[key]
-        life = alive[key]
-        life.lease = row.get("lease")
+        lifetime = alive[key]
+        lifetime.lease = row.get("lease")
         if row["operation"] == "put":
-            life.writes += 1
+            lifetime.writes += 1
         else:
-            life.until, life.end = row["time"], _ENDS.get(row.get("reason", ""), DELETED)
-            life.ended_by = row.get("address")
-            _leave(queue, key, row["time"])
+            lifetime.until, lifetime.end = row["time"], _ENDS.get(row.get("reason", ""), DELETED)
+            lifetime.ended_by = row.get("address")
+            _dequeue(queue, key, row["time"])
             yield alive.pop(key)
     yield from alive.values()
 
 
-def _first_seen(row: Row) -> KeyLife:
-    life = KeyLife(key=row["resource"], create_revision=row["token"], lease=row.get("lease"))
+def _first_seen(row: Row) -> KeyLifetime:
+    lifetime = KeyLifetime(
+        key=row["resource"], create_revision=row["token"], lease=row.get("lease")
+    )
     if row["operation"] == "put":
-        life.principal, life.address = row.get("principal"), row.get("address")
-        life.since = row["time"] if row["revision"] == row["token"] else None
-    return life
+        lifetime.principal, lifetime.address = row.get("principal"), row.get("address")
+        lifetime.since = row["time"] if row["revision"] == row["token"] else None
+    return lifetime
 
 
-def _leave(queue: dict[str, KeyLife], key: str, time: str | None) -> None:
+def _dequeue(queue: dict[str, KeyLifetime], key: str, time: str | None) -> None:
     gone = queue.pop(key, None)
     if gone is not None and gone.first_in_line and (following := next(iter(queue.values()), None)):
         following.first_in_line, following.waited_until = True, time

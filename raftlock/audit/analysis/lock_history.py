@@ -19,7 +19,7 @@ TIMED_OUT = "timed_out"
 DEADLOCK = "deadlock"
 GIVEN_UP = "given_up"
 """A later acquire took the waiter's slot."""
-NOT_TAKEN_UP = "not_taken_up"
+NOT_ACCEPTED = "not_taken_up"
 """The waiter did not accept the offer (by renewing it) in time."""
 UNKNOWN = "unknown"
 """A later grant appeared without this one's end: records are missing, or the cluster was recovered.
@@ -74,7 +74,7 @@ class Claimed:
     def is_exclusive(self) -> bool:
         return not (self.shared or self.limit)
 
-    def learn(self, row: Row) -> None:
+    def read_claim(self, row: Row) -> None:
         """Take the claim from a row of this grant or wait."""
         self.shared, self.weight, self.limit = map(row.get, ("shared", "weight", "limit"))
         self.names = row.get("names") or self.names
@@ -94,7 +94,7 @@ class Holding(Claimed):
     """When it was offered to a waiter."""
     since: str | None = None
     """When the hold began; None if before the first record, or for an unconfirmed offer."""
-    taken_up: bool = True
+    accepted: bool = True
     """False for an offer that was neither renewed nor released. It may still have been in use."""
     until: str | None = None
     waited_ms: float | None = None
@@ -127,10 +127,10 @@ class Holding(Claimed):
             self.omitted += 1
         events.append(event)
 
-    def take_up(self) -> None:
+    def accept(self) -> None:
         """Count an offer as a hold from its start, since older clients start work on it at once."""
-        if not self.taken_up:
-            self.taken_up, self.since = True, self.offered
+        if not self.accepted:
+            self.accepted, self.since = True, self.offered
 
 
 @dataclass(slots=True, kw_only=True)
@@ -171,14 +171,14 @@ class LockHistory:
         """The largest token so far."""
         self._waiting: dict[tuple[int, int, int], Waiting] = {}
 
-    def tell(self, rows: Iterable[Row]) -> Iterator[Episode]:
+    def episodes(self, rows: Iterable[Row]) -> Iterator[Episode]:
         """Yield each episode when it ends, and finally those still in progress."""
         for row in rows:
             if row["status"] == "OK" and row["operation"] in _HOLDER_OPERATIONS:
                 if row["token"] not in self._held:
                     # It began before the first record, or its record is missing.
                     yield from self._begin(Holding(token=row["token"], owner=row.get("owner")), row)
-                self._held[row["token"]].learn(row)
+                self._held[row["token"]].read_claim(row)
             if row.get("renewals") and row["token"] in self._held:
                 self._held[row["token"]].renewals += row["renewals"]
             handler = _HANDLERS.get(row["operation"])
@@ -197,7 +197,7 @@ class LockHistory:
                 self._waiting[key] = waiting = _waiting(row)
                 waiting.since, waiting.address = row["time"], row.get("address")
                 waiting.ttl_ms = row.get("ttl_ms")
-                waiting.learn(row)
+                waiting.read_claim(row)
         elif status == "HELD":
             yield from self._refuse(row.get("held_by_token") or 0, row.get("held_by"))
 
@@ -214,7 +214,7 @@ class LockHistory:
         if row["operation"] == "grant":
             grant = Holding(token=row["token"], since=row["time"])
         else:
-            grant = Holding(token=row["token"], offered=row["time"], taken_up=False)
+            grant = Holding(token=row["token"], offered=row["time"], accepted=False)
         if waited is not None:
             grant.address, grant.ttl_ms = waited.address, waited.ttl_ms
             grant.names = waited.names
@@ -232,7 +232,7 @@ class LockHistory:
     def _begin(self, grant: Holding, row: Row | None) -> Iterator[Episode]:
         """Open a grant, whose claim a row may tell. Those that cannot be held beside it are over."""
         if row is not None:
-            grant.learn(row)
+            grant.read_claim(row)
         is_exclusive = row is not None and grant.is_exclusive
         if row is None:
             # A refusal names the oldest holder.
@@ -240,9 +240,9 @@ class LockHistory:
         else:
             ended = list(self._held) if is_exclusive else [self._exclusive]
         for token in ended:
-            if over := self._held.pop(token, None):
-                over.end = UNKNOWN
-                yield over
+            if displaced := self._held.pop(token, None):
+                displaced.end = UNKNOWN
+                yield displaced
         self._held[grant.token] = grant
         self._exclusive = grant.token if is_exclusive else 0
         self._newest = max(self._newest, grant.token)
@@ -253,9 +253,9 @@ class LockHistory:
     def _renew(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
             grant = self._grant_of(row)
-            if grant.taken_up:
+            if grant.accepted:
                 grant.renewals += 1
-            grant.take_up()
+            grant.accept()
         yield from ()
 
     def _change_ttl(self, row: Row) -> Iterator[Episode]:
@@ -289,11 +289,11 @@ class LockHistory:
         if row["status"] == "OK":
             grant = self._grant_of(row)
             grant.ended_by = row.get("address")
-            grant.take_up()
+            grant.accept()
             yield from self._finish(row, RELEASED)
 
     def _expire(self, row: Row) -> Iterator[Episode]:
-        yield from self._finish(row, EXPIRED if self._grant_of(row).taken_up else NOT_TAKEN_UP)
+        yield from self._finish(row, EXPIRED if self._grant_of(row).accepted else NOT_ACCEPTED)
 
     def _end(self, row: Row) -> Iterator[Episode]:
         reason = row.get("reason", "")

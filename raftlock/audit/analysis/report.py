@@ -85,8 +85,8 @@ class BoundedTable[Value](dict[Any, Value]):
         self, count: int, by: Callable[[Value], float] | None = None
     ) -> list[tuple[Any, Value]]:
         """Return the `count` entries of greatest weight, omitting those of weight 0."""
-        weighed = zip(map(by or self._weight, self.values()), self.items(), strict=True)
-        found = sorted(weighed, key=itemgetter(0), reverse=True)[:count]
+        weighted = zip(map(by or self._weight, self.values()), self.items(), strict=True)
+        found = sorted(weighted, key=itemgetter(0), reverse=True)[:count]
         return [item for weight, item in found if weight > 0]
 
 

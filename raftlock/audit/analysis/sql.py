@@ -84,7 +84,7 @@ class Engine:
         self._thread.shutdown()
         self.connection.close()
         # The engine releases its reads only when the connection is closed.
-        self.readers.leave(error)
+        self.readers.drain(error)
 
 
 def start_engine(logs: Logs, stack: ExitStack, update_progress: Callable[[], None]) -> Engine:
@@ -96,12 +96,12 @@ def start_engine(logs: Logs, stack: ExitStack, update_progress: Callable[[], Non
         columns = {} if part.log is None else part.log.columns
         suffix = "".join(f"_{value}" for value in columns.values())
         extra = "".join(f', {value} AS "{name}"' for name, value in columns.items())
-        for name, dataset in _datasets(engine, part, logs.question, stack, update_progress):
+        for name, dataset in _datasets(engine, part, logs.row_filter, stack, update_progress):
             engine.connection.register(name + suffix, dataset)
             selects.append(f"SELECT *{extra} FROM {name}{suffix}")
     # Objects are pruned by the hour, so the first and last may have rows outside the range.
     engine.connection.execute(
-        f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({' UNION ALL '.join(selects)}) WHERE {_times(logs.question)}"
+        f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({' UNION ALL '.join(selects)}) WHERE {_times(logs.row_filter)}"
     )
     return engine
 
@@ -109,21 +109,21 @@ def start_engine(logs: Logs, stack: ExitStack, update_progress: Callable[[], Non
 def _datasets(
     engine: Engine,
     sources: Sources,
-    question: RowFilter,
+    row_filter: RowFilter,
     stack: ExitStack,
     update_progress: Callable[[], None],
 ) -> Iterator[tuple[str, Any]]:
     """Yield one log's shipped records and those on its nodes, each with a name."""
     archive = None
     if sources.tier is not None:
-        archive = ShippedRecords(sources.tier, question, Cost())
+        archive = ShippedRecords(sources.tier, row_filter, Cost())
         yield "shipped", dataset_of(sources.tier, archive, sources.cost, engine.readers)
     if sources.nodes:
         folder = stack.enter_context(TemporaryDirectory(prefix="raftlock-audit-"))
         file = Path(folder) / "nodes.parquet"
         unread = None if archive is None else RangesOnly(archive)
         try:
-            _export(sources.rows_with(unread, question), file, update_progress)
+            _export(sources.rows_with(unread, row_filter), file, update_progress)
         except OSError as error:
             raise StatementFailed(f"{file}: {error.strerror or error}") from error
         yield "nodes", dataset_of_file(file, engine.readers)
@@ -142,9 +142,9 @@ def _export(rows: Iterable[Row], path: Path, update_progress: Callable[[], None]
             raise
 
 
-def _times(question: RowFilter) -> str:
+def _times(row_filter: RowFilter) -> str:
     """Return the SQL condition for the query's time range."""
-    sides = ((">=", question.since), ("<", question.until))
+    sides = ((">=", row_filter.since), ("<", row_filter.until))
     conditions = [
         f"time {sign} TIMESTAMPTZ '{at.isoformat()}'" for sign, at in sides if at is not None
     ]

@@ -26,7 +26,7 @@ class RowFilter:
     cycles: bool = True
     """Whether a node's pages show the cycle of a deadlock, which names other resources."""
 
-    def fits(self, row: Row) -> bool:
+    def matches(self, row: Row) -> bool:
         """Return whether a row matches."""
         for name, wanted in self._equal:
             if row.get(name) != wanted:
@@ -38,16 +38,16 @@ class RowFilter:
 
     def rows_in(self, record: Record) -> Iterator[Row]:
         """Return an entry's matching rows. Iterating raises BadFrame if it is malformed."""
-        if not self.may_fit(record):
+        if not self.may_match(record):
             return iter(())
-        return filter(self.fits, rows_of(record)) if self.selects else rows_of(record)
+        return filter(self.matches, rows_of(record)) if self.selects else rows_of(record)
 
     @cached_property
     def selects(self) -> bool:
         """Whether any row can fail to match."""
         return bool(self._equal or self.prefix is not None or self.since or self.until)
 
-    def may_fit(self, record: Record) -> bool:
+    def may_match(self, record: Record) -> bool:
         """Return whether a record may have a matching row, by searching its undecoded bytes."""
         data, results = record.entry.data, record.results
         for needle in self._needles:  # noqa: SIM110  # a generator would double the time of a scan
@@ -55,7 +55,7 @@ class RowFilter:
                 return False
         return True
 
-    def may_fit_segment(self, header: Header) -> bool:
+    def may_match_segment(self, header: Header) -> bool:
         """Return whether a segment's time range overlaps the query's."""
         since, until = self.since, self.until
         if since is not None and header.last_wall_us < since.timestamp() * 1e6 - 1:

@@ -50,7 +50,7 @@ class NodeRecords(Protocol):
     def lacks(self) -> Sequence[tuple[int, int]]:
         """Index ranges that `spans` has found to be lost so far. An end of 0 means open-ended."""
 
-    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, row_filter: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans strictly between two indexes, in order. Raise AuditDamaged.
 
         Ranges that cannot match may be yielded without their records.
@@ -64,15 +64,15 @@ class Disk:
         self._directory = directory
         self.lacks: Sequence[tuple[int, int]] = ()
 
-    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, row_filter: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans between two indexes. Raise AuditDamaged for a damaged segment."""
         skipped: list[Header] = []
 
         def wanted(header: Header) -> bool:
-            fits = header.first < before and question.may_fit_segment(header)
-            if not fits:
+            matches = header.first < before and row_filter.may_match_segment(header)
+            if not matches:
                 skipped.append(header)
-            return fits
+            return matches
 
         follower = Follower(self._directory, after=after)
         self.lacks = follower.missing
@@ -96,7 +96,7 @@ def _skipped_spans(headers: list[Header], before: int) -> Iterator[Span]:
 
 
 def rows(
-    question: RowFilter, cost: Cost, *, archive: Archive | None, nodes: Sequence[NodeRecords]
+    row_filter: RowFilter, cost: Cost, *, archive: Archive | None, nodes: Sequence[NodeRecords]
 ) -> Iterator[Row]:
     """Yield the matching rows in log order, each once, updating `cost` along the way.
 
@@ -108,7 +108,7 @@ def rows(
         if one.last <= boundary:
             continue
         if one.first > boundary + 1:
-            yield from _node_rows(nodes, question, cost, boundary, one.first)
+            yield from _node_rows(nodes, row_filter, cost, boundary, one.first)
         cost.first = cost.first or one.first
         try:
             for row in archive.rows(one) if archive is not None else ():
@@ -119,13 +119,13 @@ def rows(
             # The object expired or the store was unmounted. Fall back to the nodes, and report the
             # range as missing if they lack it too.
             after = max(boundary, one.first - 1)
-            yield from _node_rows(nodes, question, cost, after, one.last + 1, expected=True)
+            yield from _node_rows(nodes, row_filter, cost, after, one.last + 1, expected=True)
         boundary = cost.index = one.last
-    yield from _node_rows(nodes, question, cost, boundary, INDEX_MAX)
+    yield from _node_rows(nodes, row_filter, cost, boundary, INDEX_MAX)
 
 
 def records(
-    question: RowFilter, nodes: Sequence[NodeRecords], *, after: int, before: int
+    row_filter: RowFilter, nodes: Sequence[NodeRecords], *, after: int, before: int
 ) -> Iterator[Span]:
     """Yield the spans between two indexes, each once. Later nodes fill the gaps of earlier ones.
 
@@ -134,7 +134,7 @@ def records(
     if not nodes:
         return
     position = after
-    spans = nodes[0].spans(question, after=after, before=before)
+    spans = nodes[0].spans(row_filter, after=after, before=before)
     while True:
         try:
             span = next(spans, None)
@@ -143,7 +143,7 @@ def records(
             if named is None:
                 raise
             boundary = min(named[1] + 1, before)
-            for other in records(question, nodes[1:], after=position, before=boundary):
+            for other in records(row_filter, nodes[1:], after=position, before=boundary):
                 if other.first > position + 1:
                     break
                 position = other.last
@@ -152,22 +152,22 @@ def records(
                 raise
             if boundary == before:
                 return
-            spans = nodes[0].spans(question, after=position, before=before)
+            spans = nodes[0].spans(row_filter, after=position, before=before)
             continue
         if span is None:
             break
         if span.first > position + 1:
-            yield from records(question, nodes[1:], after=position, before=span.first)
+            yield from records(row_filter, nodes[1:], after=position, before=span.first)
         if span.last > position:
             position = span.last
             yield span
     if position + 1 < before:
-        yield from records(question, nodes[1:], after=position, before=before)
+        yield from records(row_filter, nodes[1:], after=position, before=before)
 
 
 def _node_rows(
     nodes: Sequence[NodeRecords],
-    question: RowFilter,
+    row_filter: RowFilter,
     cost: Cost,
     after: int,
     before: int,
@@ -175,7 +175,7 @@ def _node_rows(
     expected: bool = False,
 ) -> Iterator[Row]:
     position = after
-    for span in records(question, nodes, after=after, before=before):
+    for span in records(row_filter, nodes, after=after, before=before):
         # Indexes before the oldest available record have aged out and are not missing, unless a
         # node knows that it lost them from its very first segment.
         lost = 0 if position else _lost_from(nodes, 0)
@@ -187,7 +187,7 @@ def _node_rows(
             yield from span.rows
             continue
         cost.records += 1
-        yield from question.rows_in(span.record)
+        yield from row_filter.rows_in(span.record)
     if before == INDEX_MAX:
         if _lost_from(nodes, position) == position + 1:
             cost.missing.append((position + 1, 0))

@@ -49,7 +49,7 @@ class Bounds:
     size: int = limits.AUDIT_PAGE_SIZE_MAX
     scan_size: int = limits.AUDIT_SCAN_SIZE_MAX
     files: int = limits.AUDIT_SCAN_FILES_MAX
-    goes_on: Callable[[], bool] = lambda: True
+    should_continue: Callable[[], bool] = lambda: True
     """Called after each entry and row. It may pause, and returns whether there is time left."""
 
 
@@ -96,9 +96,9 @@ class PageReader:
         An entry can fill a page, so the next one would otherwise decode most rows a second time.
         """
 
-    def read(self, question: RowFilter, start: Place, bounds: Bounds) -> Page:
+    def read(self, row_filter: RowFilter, start: Place, bounds: Bounds) -> Page:
         """Return a page. Raise AuditDamaged for a damaged segment, BadFrame for a bad entry."""
-        builder = _PageBuilder(question, start, bounds, self._rest)
+        builder = _PageBuilder(row_filter, start, bounds, self._rest)
         page = builder.page
         try:
             page.complete = self._finished(builder) and self._open_segment(builder)
@@ -122,7 +122,7 @@ class PageReader:
         for first, last, name in self._segments(page.next.index - 1):
             builder.file()
             header = decode_header(self._files.pread(name, 0, HEADER_SIZE), file=name)
-            if not builder.question.may_fit_segment(header):
+            if not builder.row_filter.may_match_segment(header):
                 page.mark_scanned(max(first, page.next.index), last)
                 continue
             self._blocks(builder, first, name)
@@ -200,9 +200,9 @@ class _PageBuilder:
     """The state of one page while it is being filled."""
 
     def __init__(
-        self, question: RowFilter, start: Place, bounds: Bounds, rest: dict[Place, Iterator[Row]]
+        self, row_filter: RowFilter, start: Place, bounds: Bounds, rest: dict[Place, Iterator[Row]]
     ) -> None:
-        self.question = question
+        self.row_filter = row_filter
         self.page = Page(next=start)
         self._bounds = bounds
         self._rest = rest
@@ -225,29 +225,29 @@ class _PageBuilder:
         page, index = self.page, int(record.entry.index)
         if page.scanned >= self._bounds.scan_size:
             raise _Full
-        if self.question.may_fit(record):
+        if self.row_filter.may_match(record):
             self._rows(record)
         page.scanned += RECORD_HEADER_SIZE + len(record.entry.data) + len(record.results)
         page.mark_scanned(index, index)
-        if not self._bounds.goes_on():
+        if not self._bounds.should_continue():
             raise _Full
 
     def _rows(self, record: Record) -> None:
-        page, bounds, question = self.page, self._bounds, self.question
+        page, bounds, row_filter = self.page, self._bounds, self.row_filter
         index = int(record.entry.index)
         skip = page.next.position if index == page.next.index else 0
-        rows, goes_on, selects = page.rows, bounds.goes_on, question.selects
+        rows, should_continue, selects = page.rows, bounds.should_continue, row_filter.selects
         found = self._rest.pop(Place(index, skip), None) or rows_of(record)
         for row in found:
-            in_time = goes_on()
-            if row["position"] < skip or (selects and not question.fits(row)):
+            in_time = should_continue()
+            if row["position"] < skip or (selects and not row_filter.matches(row)):
                 continue
             if len(rows) >= bounds.records or self._size >= bounds.size or (not in_time and rows):
                 page.next = Place(index, row["position"])
                 self._rest.clear()
                 self._rest[page.next] = chain((row,), found)
                 raise _Full
-            if not question.cycles:
+            if not row_filter.cycles:
                 row.pop("cycle", None)
             encoded = pack_own(row)
             self._size += len(encoded)

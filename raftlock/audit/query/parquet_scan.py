@@ -37,14 +37,14 @@ TAIL_SIZE = 128 << 10
 class ShippedRecords:
     """A `merge.Archive` over a store. Raises AuditDamaged, StoreUnavailable or StoreRefused."""
 
-    def __init__(self, tier: ObjectStore, question: RowFilter, cost: Cost) -> None:
-        self._tier, self._question, self._cost = tier, question, cost
+    def __init__(self, tier: ObjectStore, row_filter: RowFilter, cost: Cost) -> None:
+        self._tier, self._row_filter, self._cost = tier, row_filter, cost
         self._scans: Prefetch[Shipped, _ObjectScan]
         self._found: list[Shipped] | None = None
 
     def objects(self) -> Iterator[Shipped]:
         """Yield the objects in log order, without listing days before the query's range."""
-        after = f"{RECORDS}day={_day(self._question.since)}" if self._question.since else ""
+        after = f"{RECORDS}day={_day(self._row_filter.since)}" if self._row_filter.since else ""
         if self._found is None:
             # List only once. Records shipped during the query are read from the nodes.
             self._found = shipped(self._tier.list(RECORDS, after=after))
@@ -59,17 +59,17 @@ class ShippedRecords:
 
     def _to_scan(self, found: Iterable[Shipped]) -> Iterator[Shipped]:
         """Yield the objects to scan, counting the size of each before it is read."""
-        for one in filter(self.hour_fits, found):
+        for one in filter(self.hour_matches, found):
             self._cost.size += one.size
             yield one
 
-    def hour_fits(self, one: Shipped) -> bool:
+    def hour_matches(self, one: Shipped) -> bool:
         """Return whether an object's hour overlaps the query's time range."""
-        return _hour_fits(one, self._question)
+        return _hour_matches(one, self._row_filter)
 
     def rows(self, one: Shipped) -> Iterator[Row]:
         """Yield an object's matching rows in log order."""
-        if not self.hour_fits(one):
+        if not self.hour_matches(one):
             return
         self._cost.objects_opened += 1
         scan = self._scans.take(one)
@@ -83,22 +83,24 @@ class ShippedRecords:
 
     def _scan(self, one: Shipped) -> _ObjectScan:
         with _as_damage(one):
-            return _ObjectScan(RangeFile(self._tier, one, self._cost), _conditions(self._question))
+            return _ObjectScan(
+                RangeFile(self._tier, one, self._cost), _conditions(self._row_filter)
+            )
 
 
-def answer(tier: ObjectStore, question: RowFilter, cost: Cost) -> Iterator[Row]:
+def answer(tier: ObjectStore, row_filter: RowFilter, cost: Cost) -> Iterator[Row]:
     """Yield the matching shipped rows in log order, each once."""
-    return merge.rows(question, cost, archive=ShippedRecords(tier, question, cost), nodes=())
+    return merge.rows(row_filter, cost, archive=ShippedRecords(tier, row_filter, cost), nodes=())
 
 
 def objects_in_range(
-    tier: ObjectStore, logs: Iterable[ShardLog | None], question: RowFilter
+    tier: ObjectStore, logs: Iterable[ShardLog | None], row_filter: RowFilter
 ) -> Iterator[Shipped]:
     """Yield these logs' objects in the query's time range, with their keys in the whole store."""
     for log in logs:
         part = part_of(tier, log)
-        records = ShippedRecords(part, question, Cost())
-        for one in filter(records.hour_fits, records.objects()):
+        records = ShippedRecords(part, row_filter, Cost())
+        for one in filter(records.hour_matches, records.objects()):
             yield one._replace(key=full_key(part, one.key))
 
 
@@ -238,13 +240,13 @@ def _equal(column: str, value: Any) -> _Condition:
     )
 
 
-def _conditions(question: RowFilter) -> list[_Condition]:
+def _conditions(row_filter: RowFilter) -> list[_Condition]:
     found = [
         _equal(name, value)
         for name in ("resource", "token", "owner", "operation")
-        if (value := getattr(question, name)) is not None
+        if (value := getattr(row_filter, name)) is not None
     ]
-    prefix, since, until = question.prefix, question.since, question.until
+    prefix, since, until = row_filter.prefix, row_filter.since, row_filter.until
     if prefix is not None:
         found.append(
             _Condition(
@@ -284,12 +286,12 @@ def _day(moment: datetime | None) -> str:
     return "" if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d}"
 
 
-def _hour_fits(one: Shipped, question: RowFilter) -> bool:
+def _hour_matches(one: Shipped, row_filter: RowFilter) -> bool:
     """Return whether an object's hour overlaps the query. A segment never spans two hours."""
     hour = f"{one.day}T{one.hour:02d}"
-    if question.since and hour < f"{question.since.astimezone(UTC):%Y-%m-%dT%H}":
+    if row_filter.since and hour < f"{row_filter.since.astimezone(UTC):%Y-%m-%dT%H}":
         return False
-    return not (question.until and hour > f"{question.until.astimezone(UTC):%Y-%m-%dT%H}")
+    return not (row_filter.until and hour > f"{row_filter.until.astimezone(UTC):%Y-%m-%dT%H}")
 
 
 __all__ = ["Cost", "RangeFile", "RowFilter", "ShippedRecords", "answer"]

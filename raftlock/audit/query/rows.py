@@ -159,7 +159,7 @@ class _Batch:
         for token, count in renewals.items():
             # Their expiry found nothing to end, because the lease was renewed meanwhile.
             row = {"operation": "renewals", "status": "OK", "token": token, "renewals": count}
-            yield self._placed(row) | {"position": position}
+            yield self._with_location(row) | {"position": position}
             position += 1
 
     def acquire(
@@ -200,7 +200,7 @@ class _Batch:
         if type(request) is r.AcquireClaims:
             rows = _for_each_name(row, [(c.resource, c.weight, c.limit) for c in request.claims])
         # An acquire first clears away dead holders and its slot's earlier wait.
-        return self._caused(request, effects) + rows if effects else rows
+        return self._effect_rows(request, effects) + rows if effects else rows
 
     def lease_request(
         self, request: r.LeaseRequest, answer: _Fields, effects: Sequence[_Fields]
@@ -223,39 +223,39 @@ class _Batch:
         if not effects:
             return [row]
         claims = [claim for code, *rest in effects if code == Effect.CLAIMS for claim in rest[0]]
-        return _for_each_name(row, claims) + self._caused(request, effects)
+        return _for_each_name(row, claims) + self._effect_rows(request, effects)
 
     def key_request(
         self, request: r.KeyRequest, answer: _Fields, effects: Sequence[_Fields]
     ) -> list[Row]:
         """Return the rows of a command of the key space. A write is shown by its changes, if any."""
         sender = {"principal": self._principal, "address": self._address}
-        rows = self._caused(request, effects)
+        rows = self._effect_rows(request, effects)
         if rows and isinstance(request, r.WriteKeys):
             return [row | sender for row in rows]
         _, status, _, *fields = answer
         row = {"operation": _NAMES[request.code], "status": _STATUSES[status]}
         row |= key_rows.command_columns(request, status, fields)
-        return [self._placed(row | sender), *rows]
+        return [self._with_location(row | sender), *rows]
 
     def timer(self, request: r.Request, answer: _Fields, effects: Sequence[_Fields]) -> list[Row]:
         """Return the rows of one of `_TIMERS`."""
-        rows = self._caused(request, effects)
+        rows = self._effect_rows(request, effects)
         return [self._command(request, answer)] if self._everything and not rows else rows
 
     def other(self, request: r.Request, answer: _Fields, effects: Sequence[_Fields]) -> list[Row]:
         """Return the rows of a command that needs only its line in the table of operations."""
         row = self._command(request, answer)
         row |= {"principal": self._principal, "address": self._address}
-        return [row, *self._caused(request, effects)]
+        return [row, *self._effect_rows(request, effects)]
 
     def refusals(self, request: r.Refusals, *_: _Fields) -> list[Row]:
         """Return a row for each count."""
-        return list(map(self._placed, _refusals(request)))
+        return list(map(self._with_location, _refusals(request)))
 
     def member_change(self, request: r.MemberChange, *_: _Fields) -> list[Row]:
         """Return the row of the request that this command reports."""
-        return [self._placed(_member_change(request))]
+        return [self._with_location(_member_change(request))]
 
     def renewal_counts(self, request: r.RenewalCounts, *_: _Fields) -> list[Row]:
         """Keep the counts for the rows of later commands."""
@@ -283,11 +283,15 @@ class _Batch:
             row |= _refused(status, answer[3:])
         return row
 
-    def _caused(self, request: r.Request, effects: Sequence[_Fields]) -> list[Row]:
+    def _effect_rows(self, request: r.Request, effects: Sequence[_Fields]) -> list[Row]:
         self._current.update(one[2] for one in effects if one[0] == Effect.GRANTED)
-        return [self._placed(_effect(request, *one)) for one in effects if one[0] != Effect.CLAIMS]
+        return [
+            self._with_location(_effect(request, *one))
+            for one in effects
+            if one[0] != Effect.CLAIMS
+        ]
 
-    def _placed(self, row: Row) -> Row:
+    def _with_location(self, row: Row) -> Row:
         return {"index": self._index, "position": 0, "time": self._time, **row}
 
 
@@ -315,7 +319,7 @@ def _for_each_name(row: Row, claims: Sequence[_Fields]) -> list[Row]:
     if len(claims) > 1:
         row["names"] = len(claims)
     # A refusal is about one of the names, and says nothing of who holds the others.
-    obstacle: Row = {
+    blocker: Row = {
         column: row.pop(column) for column in ("held_by", "held_by_token") if column in row
     }
     return [
@@ -323,7 +327,7 @@ def _for_each_name(row: Row, claims: Sequence[_Fields]) -> list[Row]:
             **row,
             "resource": resource,
             **claim_columns(*terms),
-            **(obstacle if resource == row["resource"] else {}),
+            **(blocker if resource == row["resource"] else {}),
         }
         for resource, *terms in claims
     ]
@@ -380,8 +384,8 @@ def _not_granted(status: int, fields: _Fields) -> Row:
     match status:
         case Status.HELD:
             _, owner, token, _, *resource = fields
-            in_the_way = {"resource": resource[0]} if resource else {}
-            return {"held_by": owner, **_held_by_token(token), **in_the_way}
+            blocker = {"resource": resource[0]} if resource else {}
+            return {"held_by": owner, **_held_by_token(token), **blocker}
         case Status.QUEUED:
             _, place = fields
             return {"place": place}

@@ -38,7 +38,7 @@ class Part(NamedTuple):
     data: bytes = b""
 
 
-class Wanted(NamedTuple):
+class GapToFill(NamedTuple):
     """A gap, and the digest that its first segment must follow."""
 
     gap: Gap
@@ -86,13 +86,13 @@ def is_shipped(first: int, last: int, spans: Sequence[tuple[int, int]]) -> bool:
     return any((start <= first or start == min(spans)[0]) and last <= end for start, end in spans)
 
 
-def gaps_to_fill(files: Files) -> Iterator[Wanted]:
+def gaps_to_fill(files: Files) -> Iterator[GapToFill]:
     """Yield the gaps, newest first. Raise AuditDamaged for a damaged file."""
     names = [name for name in files.list() if parse_name(name) is not None]
     for at in range(len(names) - 1, -1, -1):
         if names[at].endswith(".gap"):
             gap = decode_gap(files.pread(names[at], 0, GAP_SIZE_MAX), file=names[at])
-            yield Wanted(gap, _digest_before(files, names[at - 1] if at else None, gap))
+            yield GapToFill(gap, _digest_before(files, names[at - 1] if at else None, gap))
 
 
 def _digest_before(files: Files, name: str | None, gap: Gap) -> bytes | None:
@@ -106,7 +106,7 @@ def _digest_before(files: Files, name: str | None, gap: Gap) -> bytes | None:
     return decode_header(files.pread(name, 0, HEADER_SIZE), file=name).digest
 
 
-def check_head(part: Part, wanted: Wanted, *, cluster_id: str) -> Header:
+def check_head(part: Part, wanted: GapToFill, *, cluster_id: str) -> Header:
     """Return the header in a first chunk. Raise AuditDamaged unless that segment ends the gap."""
     header = decode_header(part.data, file=FETCHED)
     gap = wanted.gap

@@ -108,7 +108,7 @@ class FinishedSegments:
         self._dropped: list[Finished] = []
         self.kept = AuditUsage()
         """Finished segments, gaps, and their bytes."""
-        self.is_short = False
+        self.is_low_on_space = False
         """Whether free disk space was below the margin when it was last measured."""
         self._oldest: tuple[str, Oldest] | None = None
 
@@ -193,7 +193,7 @@ class FinishedSegments:
         gap: Gap | None = None
         if (
             marker in self._sizes
-            and not self.is_short
+            and not self.is_low_on_space
             and self._held(marker) + size <= self.keep.size
         ):
             gap = decode_gap(disk.pread(marker, 0, GAP_SIZE_MAX), file=marker)
@@ -379,7 +379,7 @@ class FinishedSegments:
             else:
                 self._delete_to(name)
 
-    def make_room(self) -> bool:
+    def free_space(self) -> bool:
         """Delete the oldest file after ENOSPC. Return False if none may be deleted."""
         if len(self._files) < 2:
             return False

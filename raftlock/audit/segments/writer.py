@@ -86,7 +86,7 @@ class AuditLog:
         self._rewind_size: int | None = None
         """From recovery until the first write: the size of the blocks that the snapshot covers."""
         self._finished: list[Finished] = []
-        self._crowds_log = False
+        self._exceeds_limit = False
         """Whether the audit log occupied space that the WAL needs, when last measured."""
         self._may_hold_grants = True
         """False if this node has been full ever since the open segment began."""
@@ -143,7 +143,7 @@ class AuditLog:
         else:
             blocks = self._begin_with_state(end, digest, state)
         self._rewind_size = len(blocks)
-        self._set_aside(except_for=self._file)
+        self._keep_as_fragment(except_for=self._file)
         self._prune_fragments()
         for name in disk.list():
             if name in (TEMPORARY, FETCHED):
@@ -318,7 +318,7 @@ class AuditLog:
         finished, self._finished = [*self._finished, *self._segments.take_dropped()], []
         return finished
 
-    def show(self) -> None:
+    def publish_pending(self) -> None:
         """Expose the pending block to readers. It is not synced, since the log can rebuild it."""
         chain = self._chain
         data = encode_pending(first=chain.first, block=chain.blocks, raw=chain.pending)
@@ -345,7 +345,7 @@ class AuditLog:
         """Continue after a snapshot from the leader, marking the skipped entries as a gap."""
         if snapshot_index > self._chain.last:
             self._rewind()
-            self._set_aside()
+            self._keep_as_fragment()
             self._missing = self.lacking = None
             self._offset = 0
             end, digest = self._newest()
@@ -356,7 +356,7 @@ class AuditLog:
             self._prune_fragments()
         self.installed_index = snapshot_index
 
-    def _set_aside(self, except_for: str | None = None) -> None:
+    def _keep_as_fragment(self, except_for: str | None = None) -> None:
         """Turn an open segment that will not be continued into a fragment. No other node may have its blocks."""
         for name in self._disk.list():
             if name.endswith(".open") and name != except_for:
@@ -386,7 +386,7 @@ class AuditLog:
                 self._name_synced = False
             self._disk.pwrite(name, self._offset, block)
 
-        if not self._with_room(write):
+        if not self._retry_if_full(write):
             return
         self._offset += len(block)
         self._unsynced += len(block)
@@ -480,7 +480,10 @@ class AuditLog:
         is_protected = segments.keep.protects and self._may_hold_grants
         if self._size > size_max and self._offset and not is_protected:
             self._give_up_segment()
-        segments.is_short, self._crowds_log = self._size > size_wanted, self._size > size_max
+        segments.is_low_on_space, self._exceeds_limit = (
+            self._size > size_wanted,
+            self._size > size_max,
+        )
         return self._held()
 
     @property
@@ -492,7 +495,7 @@ class AuditLog:
         segments = self._segments
         gave_up = self._missing is not None and self._missing[1] == DISK_FULL
         return segments.keep.protects and (
-            gave_up or self._crowds_log or (segments.is_short and segments.has_unshipped)
+            gave_up or self._exceeds_limit or (segments.is_low_on_space and segments.has_unshipped)
         )
 
     def _held(self) -> RetentionResult:
@@ -506,13 +509,13 @@ class AuditLog:
         self._prune_fragments()
         return finished
 
-    def fill_open(self, lacked: Header) -> Finished | None:
+    def fill_open(self, incomplete: Header) -> Finished | None:
         """Make the open segment whole with the fetched blocks, which are verified and durable.
 
         Return None, and delete them, if they are no longer what it lacks or there is no room.
         """
         disk, fragment = self._disk, self._file
-        if lacked != self.lacking or fragment is None:
+        if incomplete != self.lacking or fragment is None:
             disk.unlink(FETCHED)
             return None
         size = disk.size(FETCHED)
@@ -525,14 +528,14 @@ class AuditLog:
                 raise
             disk.unlink(FETCHED)
             return None
-        disk.rename(FETCHED, open_name(lacked.first))
+        disk.rename(FETCHED, open_name(incomplete.first))
         disk.fsync_dir()
         self._missing = self.lacking = None
         self._offset, self._unsynced, self._name_synced = size + len(later), 0, True
         self._prune_fragments()
-        return Finished(lacked.first, lacked.last, lacked.content)
+        return Finished(incomplete.first, incomplete.last, incomplete.content)
 
-    def _with_room(self, action: Callable[[], None]) -> bool:
+    def _retry_if_full(self, action: Callable[[], None]) -> bool:
         """Run a write, deleting old segments on ENOSPC. Return whether it succeeded.
 
         If nothing more can be deleted, the open segment is given up and becomes a gap: serving
@@ -544,7 +547,7 @@ class AuditLog:
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise
-                if self._segments.make_room():
+                if self._segments.free_space():
                     continue
                 self._give_up_segment()
                 return False

@@ -70,7 +70,7 @@ class PassResult:
 
     shipped: list[str] = field(default_factory=list)
     """Keys of objects that this pass wrote."""
-    there: int = 0
+    already_shipped: int = 0
     """Segments of this node that the store has."""
     closed: list[str] = field(default_factory=list)
     """Days whose manifests this pass wrote."""
@@ -109,7 +109,7 @@ class Shipper:
         """Keys of all manifests, the oldest first."""
         self._probed_after: str | None = None
         """The last closed day after which the store's first object has been looked up."""
-        self._left_out: set[str] = set()
+        self._skipped: set[str] = set()
         """Local segments' keys that no manifest can ever list, and that are therefore not shipped.
         """
         self._cluster = ""
@@ -123,13 +123,13 @@ class Shipper:
         self,
         *,
         holes_only: bool = False,
-        keep_going: Callable[[], bool] = lambda: True,
+        should_continue: Callable[[], bool] = lambda: True,
         on_shipped: Callable[[str], None] = lambda _: None,
     ) -> PassResult:
         """Ship missing segments and close completed days.
 
         With `holes_only`, as on a follower, ship only what the leader's shipper has skipped, and
-        close nothing. `keep_going` is checked before each segment, and `on_shipped` receives the key of each
+        close nothing. `should_continue` is checked before each segment, and `on_shipped` receives the key of each
         object written. Raise AuditConflict, StoreUnavailable or StoreRefused.
         """
         found = PassResult()
@@ -147,13 +147,13 @@ class Shipper:
                 # The node deleted the segment, and the callback refreshed `_keys` since.
                 continue
             if self._keys[name] in self._in_store:
-                found.there += 1
-            elif self._is_left_out(name, found):
+                found.already_shipped += 1
+            elif self._is_skipped(name, found):
                 continue
             elif newest is not None and self._headers[name].first > newest:
                 # The leader's shipper has not got this far yet.
                 break
-            elif not keep_going():
+            elif not should_continue():
                 return found
             else:
                 self._ship(name, found, on_shipped)
@@ -176,16 +176,16 @@ class Shipper:
     def waiting(self) -> tuple[Lag, int]:
         """Return the lag and the number of shipped segments, without contacting the store."""
         names = self._refresh(PassResult())
-        there = sum(self._keys[name] in self._in_store for name in names)
+        already_shipped = sum(self._keys[name] in self._in_store for name in names)
         waiting = [
             name
             for name in names
-            if self._keys[name] not in self._in_store and self._keys[name] not in self._left_out
+            if self._keys[name] not in self._in_store and self._keys[name] not in self._skipped
         ]
         if not waiting:
-            return Lag(), there
+            return Lag(), already_shipped
         size = sum(self._directory.size(name) for name in waiting)
-        return Lag(len(waiting), size, self._headers[waiting[0]].last_wall_us), there
+        return Lag(len(waiting), size, self._headers[waiting[0]].last_wall_us), already_shipped
 
     def spans(self) -> list[tuple[int, int]] | None:
         """Return the oldest index ranges that the node need not keep for shipping.
@@ -197,7 +197,7 @@ class Shipper:
         spans: list[tuple[int, int]] = []
         for name in self._refresh(PassResult()):
             header = self._headers[name]
-            if self._keys[name] in self._in_store or self._keys[name] in self._left_out:
+            if self._keys[name] in self._in_store or self._keys[name] in self._skipped:
                 begin = header.first
                 if spans and spans[-1][1] + 1 == begin:
                     begin = spans.pop()[0]
@@ -211,7 +211,7 @@ class Shipper:
             del self._headers[name]
             key = self._keys.pop(name)
             self._in_store.discard(key)
-            self._left_out.discard(key)
+            self._skipped.discard(key)
         for name in names:
             if name not in self._headers:
                 try:
@@ -248,7 +248,7 @@ class Shipper:
         where = f"{self._tier.url}{CLUSTER_KEY}"
         try:
             # Read first: a versioned bucket may let a put replace another cluster's claim.
-            there = self._tier.read(CLUSTER_KEY)
+            already_shipped = self._tier.read(CLUSTER_KEY)
         except FileNotFoundError as error:
             if self._cluster == cluster:
                 problem = "has disappeared: the store was unmounted or emptied"
@@ -258,7 +258,7 @@ class Shipper:
         else:
             if self._log is not None and not self._cluster:
                 self._claim_whole()
-            if there != data:
+            if already_shipped != data:
                 problem = f"belongs to another cluster, not to {cluster[:16]}...: use a separate prefix for each cluster"
                 raise AuditConflict(f"{where} {problem}")
         self._cluster = cluster
@@ -292,9 +292,9 @@ class Shipper:
         ours = set(self._keys.values())
         unknown = [name for name in names if self._keys[name] not in self._in_store]
         for day in sorted({day_of(self._headers[name].first_wall_us) for name in unknown}):
-            there = shipped(self._tier.list(day_prefix(day)))
-            self._in_store |= ours & {one.key for one in there}
-            self._observe(there)
+            already_shipped = shipped(self._tier.list(day_prefix(day)))
+            self._in_store |= ours & {one.key for one in already_shipped}
+            self._observe(already_shipped)
         self._has_listed = True
 
     def _observe(self, objects: Iterable[Shipped]) -> None:
@@ -303,7 +303,7 @@ class Shipper:
             self._days.add(one.day)
             self._newest = max(self._newest, one.last)
 
-    def _is_left_out(self, name: str, found: PassResult) -> bool:
+    def _is_skipped(self, name: str, found: PassResult) -> bool:
         """Return whether no manifest can ever list this segment, and count it if so."""
         if self._is_older(name):
             found.older += 1
@@ -320,13 +320,13 @@ class Shipper:
             and self._headers[name].last < self._manifest(self._closed[0])[0].first
         )
         if older:
-            self._left_out.add(self._keys[name])
+            self._skipped.add(self._keys[name])
         return older
 
     def _is_given_up(self, name: str) -> bool:
         """Return whether this segment was declared lost and its day closed without it."""
         header, key = self._headers[name], self._keys[name]
-        if key in self._left_out:
+        if key in self._skipped:
             return True
         own = manifest_key(day_of(header.first_wall_us))
         since = self._closed[bisect_left(self._closed, own) :]
@@ -342,7 +342,7 @@ class Shipper:
                 gaps = list_gaps(self._tier)
         lost = any(gap.first <= header.first and header.last <= gap.last for gap in gaps)
         if lost:
-            self._left_out.add(key)
+            self._skipped.add(key)
         return lost
 
     def _ship(self, name: str, found: PassResult, on_shipped: Callable[[str], None]) -> None:
@@ -358,7 +358,7 @@ class Shipper:
             return
         # Encoding took seconds, in which another shipper may have closed the day.
         self._list_manifests()
-        if self._is_left_out(name, found):
+        if self._is_skipped(name, found):
             return
         self._check_closed_day(header, key)
         created = put(self._tier, key, data)
@@ -370,7 +370,7 @@ class Shipper:
             found.shipped.append(key)
             on_shipped(key)
         else:
-            found.there += 1
+            found.already_shipped += 1
         # Check again, since another node may have shipped an overlapping object meanwhile.
         self._check_no_overlap(key)
 

@@ -112,8 +112,8 @@ def verify_archive(
 
 def compare_with_node(tier: ObjectStore, directory: Directory, report: ArchiveReport) -> None:
     """Compare a node's segments with their objects, in whatever storage class: both must hold the same records."""
-    there = shipped(tier.list(RECORDS))
-    keys = {one.key for one in there}
+    stored = shipped(tier.list(RECORDS))
+    keys = {one.key for one in stored}
     wrong = {key for key, _ in report.problems}
     for first, last, name in directory.segments():
         key = ""
@@ -122,10 +122,10 @@ def compare_with_node(tier: ObjectStore, directory: Directory, report: ArchiveRe
             key = key_of(decode_header(data[:HEADER_SIZE], file=name))
             if key not in keys:
                 # Either it is not shipped yet, or an object with another key covers its indexes.
-                at = bisect_right(there, last, key=lambda one: one.first)
-                if at and there[at - 1].last >= first:
+                at = bisect_right(stored, last, key=lambda one: one.first)
+                if at and stored[at - 1].last >= first:
                     problem = f"this node has a different segment for these indexes: {key}"
-                    report.problems.append((there[at - 1].key, problem))
+                    report.problems.append((stored[at - 1].key, problem))
                 else:
                     report.not_compared += 1
                 continue
@@ -276,10 +276,10 @@ def _gaps(tier: ObjectStore, manifests: Iterable[Manifest], report: ArchiveRepor
     """Return all gap declarations, checking those that manifests list."""
     declarations: list[Gap] = []
     named = [item for manifest in manifests for item in manifest.gaps]
-    there = {one.key for one in list_gaps(tier)}
-    for key in sorted({item.key for item in named} - there):
+    stored = {one.key for one in list_gaps(tier)}
+    for key in sorted({item.key for item in named} - stored):
         report.problems.append((key, "listed in a manifest but missing from the store"))
-    for key in sorted(there):
+    for key in sorted(stored):
         data = _read_json(tier, key, report)
         if data is None:
             continue

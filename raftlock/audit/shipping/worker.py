@@ -33,7 +33,7 @@ FAILURES = ("unavailable", "refused", "conflict", "damaged")
 type Report = Callable[[dict[str, Any]], None]
 
 
-class Order(NamedTuple):
+class WorkerConfig(NamedTuple):
     """The worker's configuration: what to ship, where, how often and with which options."""
 
     directory: str
@@ -48,10 +48,10 @@ class Order(NamedTuple):
         return json.dumps(self._asdict())
 
 
-def decode_order(text: str) -> Order:
+def decode_config(text: str) -> WorkerConfig:
     """Decode the result of `Order.encode`."""
     fields = json.loads(text)
-    return Order(**{**fields, "put": PutOptions(*fields["put"])})
+    return WorkerConfig(**{**fields, "put": PutOptions(*fields["put"])})
 
 
 class ShipperPort(Protocol):
@@ -61,7 +61,7 @@ class ShipperPort(Protocol):
         self,
         *,
         holes_only: bool = False,
-        keep_going: Callable[[], bool] = ...,
+        should_continue: Callable[[], bool] = ...,
         on_shipped: Callable[[str], None] = ...,
     ) -> PassResult:
         """Do one pass."""
@@ -156,7 +156,7 @@ class Worker:
             self._shipper = self._shipper or self._make()
             found = self._shipper.run_once(
                 holes_only=not leads,
-                keep_going=lambda: self._leadership.leads == leads,
+                should_continue=lambda: self._leadership.leads == leads,
                 on_shipped=on_shipped,
             )
         except StoreUnavailable as error:
@@ -194,7 +194,7 @@ def listen(leadership: Leadership) -> None:
 
 def main() -> None:
     """Ship for the node that started this process."""
-    order = decode_order(sys.argv[1])
+    config = decode_config(sys.argv[1])
     os.nice(NICE)
     leadership = Leadership()
     threading.Thread(target=listen, args=(leadership,), daemon=True).start()
@@ -204,17 +204,17 @@ def main() -> None:
         from raftlock.audit.stores.s3 import open_tier
 
         tier = open_tier(
-            order.url,
-            endpoint=order.endpoint or None,
-            region=order.region or None,
-            put=order.put,
+            config.url,
+            endpoint=config.endpoint or None,
+            region=config.region or None,
+            put=config.put,
             # The worker retries by itself, so that it can report each failure.
             attempts_max=1,
         )
-        return Shipper(Directory(Path(order.directory)), tier)
+        return Shipper(Directory(Path(config.directory)), tier)
 
     rng = random.Random(time.monotonic_ns() ^ os.getpid())
-    Worker(make, leadership, report, every_s=order.every_s, backoff=Backoff(rng)).run()
+    Worker(make, leadership, report, every_s=config.every_s, backoff=Backoff(rng)).run()
 
 
 if __name__ == "__main__":

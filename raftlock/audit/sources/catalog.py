@@ -18,13 +18,13 @@ KEYS_SHARD = 0
 """Where the keys of etcd's clients live, whatever their names."""
 
 
-def shard_of_filter(question: RowFilter, shard_count: int) -> int | None:
+def shard_of_filter(row_filter: RowFilter, shard_count: int) -> int | None:
     """Return the one shard that can have matching rows, or None if any can."""
-    if question.operation in key_rows.OPERATIONS.values():
+    if row_filter.operation in key_rows.OPERATIONS.values():
         return KEYS_SHARD
-    if question.resource is not None:
-        return shard_of(question.resource, shard_count)
-    return None if question.prefix is None else shard_of_prefix(question.prefix, shard_count)
+    if row_filter.resource is not None:
+        return shard_of(row_filter.resource, shard_count)
+    return None if row_filter.prefix is None else shard_of_prefix(row_filter.prefix, shard_count)
 
 
 class Catalog:
@@ -61,7 +61,7 @@ class Catalog:
             # None of them has said that it is unsharded, so they may well belong to the set.
             self._unreached.append((None, nodes))
             return
-        self._part(log, source, cluster_id).asked = nodes
+        self._part(log, source, cluster_id).remotes = nodes
         if not nodes:
             self._unreached.append((log, ()))
 
@@ -70,13 +70,13 @@ class Catalog:
         known = self._cluster_of(log)
         return None if known is None else known[0]
 
-    def logs(self, question: RowFilter, shards: range, description: str) -> Logs:
+    def logs(self, row_filter: RowFilter, shards: range, description: str) -> Logs:
         """Return the logs of these shards."""
         known = sorted(log for log in self._parts if log is not None and log.shard in shards)
         parts = [self._parts[log] for log in known] if self.shard_count > 1 else [self._parts[None]]
         present = {0 if part.log is None else part.log.shard for part in parts}
         return Logs(
-            question,
+            row_filter,
             parts,
             description,
             self.shard_count,

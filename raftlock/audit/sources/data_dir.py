@@ -44,9 +44,9 @@ def last_before(directory: Directory, moment: datetime) -> int:
     The newest is never skipped, since the open segment is checked against it. Damaged headers are
     ignored here, and reported by `verify` if they are in range.
     """
-    question = RowFilter(since=moment)
+    row_filter = RowFilter(since=moment)
     for _, last, name in reversed(directory.segments()[:-1]):
         with suppress(AuditDamaged, FileNotFoundError):
-            if not question.may_fit_segment(directory.header(name)):
+            if not row_filter.may_match_segment(directory.header(name)):
                 return last
     return 0

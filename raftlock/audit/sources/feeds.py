@@ -24,10 +24,10 @@ class DiskFeed:
     is_at_end = True
 
     def __init__(
-        self, directory: Directory, log: ShardLog | None, question: RowFilter, *, everything: bool
+        self, directory: Directory, log: ShardLog | None, row_filter: RowFilter, *, everything: bool
     ) -> None:
         self.directory, self.log = directory, log
-        self._question, self._everything = question, everything
+        self._row_filter, self._everything = row_filter, everything
         self._follower = Follower(directory)
         self._gaps: list[tuple[int, int]] = []
 
@@ -35,7 +35,7 @@ class DiskFeed:
         """Return the last matching rows."""
         with self._reading():
             rows, self._follower = _last_rows(
-                self.directory, lines, self._question, everything=self._everything
+                self.directory, lines, self._row_filter, everything=self._everything
             )
         # If there are enough rows, gaps before them are irrelevant.
         first = 0
@@ -48,7 +48,7 @@ class DiskFeed:
         """Yield the rows that have been written since."""
         known = len(self._follower.missing)
         with self._reading():
-            yield from _rows_from(self._follower, self._question, everything=self._everything)
+            yield from _rows_from(self._follower, self._row_filter, everything=self._everything)
         self._gaps += self._follower.missing[known:]
 
     def beginning(self) -> Beginning | None:
@@ -72,17 +72,17 @@ class DiskFeed:
 class NodeFeed:
     """The end of one log, on any of its nodes. Reading raises NodeError."""
 
-    def __init__(self, nodes: Failover, log: ShardLog | None, question: RowFilter) -> None:
+    def __init__(self, nodes: Failover, log: ShardLog | None, row_filter: RowFilter) -> None:
         self.log = log
         self.is_at_end = True
-        self._nodes, self._question = nodes, question
+        self._nodes, self._row_filter = nodes, row_filter
         self._cursor = (1, 0)
         self._gaps: list[tuple[int, int]] = []
 
     def last(self, lines: int) -> Sequence[Row]:
         """Return the last matching rows."""
         with self._reading():
-            rows, self._cursor, is_complete = last_rows(self._nodes.page, self._question, lines)
+            rows, self._cursor, is_complete = last_rows(self._nodes.page, self._row_filter, lines)
         if not is_complete:
             # For example, the node has had no leader since it restarted. These rows must not look
             # like the newest.
@@ -92,7 +92,7 @@ class NodeFeed:
     def more(self) -> Sequence[Row]:
         """Return the next page of rows."""
         with self._reading():
-            page = self._nodes.page(self._question, *self._cursor)
+            page = self._nodes.page(self._row_filter, *self._cursor)
         self._cursor, self.is_at_end = (page.next_index, page.next_position), page.complete
         return page.records
 
@@ -114,7 +114,7 @@ class NodeFeed:
 
 
 def _last_rows(
-    directory: Directory, lines: int, question: RowFilter, *, everything: bool
+    directory: Directory, lines: int, row_filter: RowFilter, *, everything: bool
 ) -> tuple[deque[Row], Follower]:
     """Return the last matching rows and a follower after them, reading back only as needed."""
     segments = directory.segments()
@@ -125,17 +125,17 @@ def _last_rows(
         if not back and segments:
             after = segments[-1][1]
         follower = Follower(directory, after=after)
-        rows = deque(_rows_from(follower, question, everything=everything), maxlen=lines)
+        rows = deque(_rows_from(follower, row_filter, everything=everything), maxlen=lines)
         if len(rows) == lines or back >= len(segments):
             return rows, follower
         back = min(len(segments), max(1, 2 * back))
 
 
-def _rows_from(follower: Follower, question: RowFilter, *, everything: bool) -> Iterator[Row]:
+def _rows_from(follower: Follower, row_filter: RowFilter, *, everything: bool) -> Iterator[Row]:
     """Yield the matching rows of new records."""
     for record in follower.poll():
         for row in rows_of(record, everything=everything):
-            if question.fits(row):
+            if row_filter.matches(row):
                 # With `everything`, positions would not be those that identify a record elsewhere.
                 del row["position"]
                 yield row

@@ -23,7 +23,7 @@ class Sources:
     log: ShardLog | None = None
     tier: ObjectStore | None = None
     directories: list[Directory] = field(default_factory=list)
-    asked: Sequence[NodeSource] = ()
+    remotes: Sequence[NodeSource] = ()
     cost: Cost = field(default_factory=Cost)
     beginning: Beginning | None = None
     """The oldest record, if the query reached back past it."""
@@ -31,22 +31,22 @@ class Sources:
     @property
     def nodes(self) -> list[NodeRecords]:
         """Return the nodes' records, whether on disk or over the network."""
-        return [*map(Disk, self.directories), *self.asked]
+        return [*map(Disk, self.directories), *self.remotes]
 
-    def rows(self, question: RowFilter) -> Iterator[Row]:
+    def rows(self, row_filter: RowFilter) -> Iterator[Row]:
         """Yield the matching rows in log order, each once. Raise SourceError or the store's errors."""
         archive: Archive | None = None
         if self.tier is not None:
             # Imported late, so that commands that read no store work without pyarrow.
             from raftlock.audit.query.parquet_scan import ShippedRecords
 
-            archive = ShippedRecords(self.tier, question, self.cost)
-        return self.rows_with(archive, question)
+            archive = ShippedRecords(self.tier, row_filter, self.cost)
+        return self.rows_with(archive, row_filter)
 
-    def rows_with(self, archive: Archive | None, question: RowFilter) -> Iterator[Row]:
+    def rows_with(self, archive: Archive | None, row_filter: RowFilter) -> Iterator[Row]:
         """Like `rows`, but with the given view of the shipped records."""
         try:
-            yield from rows(question, self.cost, archive=archive, nodes=self.nodes)
+            yield from rows(row_filter, self.cost, archive=archive, nodes=self.nodes)
         except OSError as error:
             # The caller would blame its output file.
             problem = f"{error.filename}: {error.strerror}" if error.filename else str(error)
@@ -58,7 +58,7 @@ class Sources:
         """Return the oldest record in any of the places."""
         found = [
             *map(beginning_of_directory, self.directories),
-            *beginnings_of(self.asked),
+            *beginnings_of(self.remotes),
             None if self.tier is None else beginning_of_tier(self.tier),
         ]
         return min(filter(None, found), default=None)
@@ -68,7 +68,7 @@ class Sources:
 class Logs:
     """Everything that one query reads."""
 
-    question: RowFilter
+    row_filter: RowFilter
     parts: list[Sources]
     """By shard, then by generation."""
     description: str
@@ -89,10 +89,10 @@ class Logs:
         return self.shard_count > 1
 
     @property
-    def silent(self) -> list[tuple[ShardLog | None, Sequence[NodeSource]]]:
+    def unreachable(self) -> list[tuple[ShardLog | None, Sequence[NodeSource]]]:
         """Return the logs whose nodes were asked and have all failed, with those nodes."""
-        asked = [(part.log, part.asked) for part in self.parts if part.asked]
-        return [one for one in (*self.unreached, *asked) if all(node.failure for node in one[1])]
+        remotes = [(part.log, part.remotes) for part in self.parts if part.remotes]
+        return [one for one in (*self.unreached, *remotes) if all(node.failure for node in one[1])]
 
     def total(self, name: str) -> int:
         """Return a field of `Cost`, summed over the logs."""
@@ -100,11 +100,11 @@ class Logs:
 
     def rows(self) -> Iterator[Row]:
         """Yield the matching rows by time, and those of each log in its order."""
-        return by_time([labelled(part.rows(self.question), part.log) for part in self.parts])
+        return by_time([labelled(part.rows(self.row_filter), part.log) for part in self.parts])
 
     def find_beginnings(self) -> None:
         """After a read, note where it reached back past the records: `replaced`, and each part's `beginning`."""
-        since, logs = self.question.since, {part.log for part in self.parts}
+        since, logs = self.row_filter.since, {part.log for part in self.parts}
         for part in self.parts:
             log = part.log
             lacks_earlier = (

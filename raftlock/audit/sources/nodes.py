@@ -18,7 +18,7 @@ class Connection(Protocol):
     def address(self) -> str:
         """The node's client address."""
 
-    def page(self, question: RowFilter, index: int, position: int) -> RemotePage:
+    def page(self, row_filter: RowFilter, index: int, position: int) -> RemotePage:
         """Return the page of matching rows that starts at an index and position."""
 
     def is_sharded(self) -> bool:
@@ -44,13 +44,13 @@ class NodeSource:
         self.lacks: Sequence[tuple[int, int]] = ()
         """See `merge.NodeRecords.lacks`."""
 
-    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, row_filter: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the node's spans. On an error, record it and leave the rest to other nodes."""
         if self.failure:
             return
         remote = Remote(self.connection.page)
         try:
-            yield from remote.spans(question, after=after, before=before)
+            yield from remote.spans(row_filter, after=after, before=before)
             self.lacks = remote.lacks
         except NodeError as error:
             self.mark_failed(error)
@@ -70,9 +70,9 @@ class Failover:
         self._last: NodeSource | None = None
         """The node that answered last."""
 
-    def page(self, question: RowFilter, index: int, position: int) -> RemotePage:
+    def page(self, row_filter: RowFilter, index: int, position: int) -> RemotePage:
         """Return a page. If all nodes fail, raise the last error."""
-        return self._call(lambda connection: connection.page(question, index, position))
+        return self._call(lambda connection: connection.page(row_filter, index, position))
 
     def is_sharded(self) -> bool:
         """Return whether the nodes belong to a shard. If all fail, raise the last error."""

@@ -39,7 +39,7 @@ class RemotePage(Protocol):
         """The matching rows."""
 
 
-type Ask = Callable[[RowFilter, int, int], RemotePage]
+type FetchPage = Callable[[RowFilter, int, int], RemotePage]
 """Fetches the page of matching rows that starts at an index and position."""
 
 
@@ -71,19 +71,19 @@ class CatchUpWait:
 class Remote:
     """A node's records, read over the network."""
 
-    def __init__(self, ask: Ask, wait: Callable[[float], None] = time.sleep) -> None:
-        self._ask, self._wait = ask, wait
+    def __init__(self, fetch: FetchPage, wait: Callable[[float], None] = time.sleep) -> None:
+        self._fetch, self._wait = fetch, wait
         self.lacks: Sequence[tuple[int, int]] = ()
         """What the node had applied at the first request, but never served."""
 
-    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
-        """Yield the spans between two indexes. Errors of `ask` propagate."""
+    def spans(self, row_filter: RowFilter, *, after: int, before: int) -> Iterator[Span]:
+        """Yield the spans between two indexes. Errors of `fetch` propagate."""
         index, position, applied_index = after + 1, 0, 0
         catch_up = CatchUpWait(self._wait)
         partial: list[Row] = []
         """Rows of the entry in which the previous page ended."""
         while index < before:
-            page = self._ask(question, index, position)
+            page = self._fetch(row_filter, index, position)
             rows = [*partial, *page.records]
             partial = rows[bisect_left(rows, page.next_index, key=_INDEX) :]
             yield from _spans(page.spans, rows, before)
@@ -104,28 +104,28 @@ def _spans(found: Sequence[tuple[int, int]], rows: Sequence[Row], before: int) -
 
 
 def last_rows(
-    ask: Ask, question: RowFilter, lines: int, wait: Callable[[float], None] = time.sleep
+    fetch: FetchPage, row_filter: RowFilter, lines: int, wait: Callable[[float], None] = time.sleep
 ) -> tuple[list[Row], tuple[int, int], bool]:
     """Return the last matching rows, the next cursor, and whether the node served all it applied.
 
     Reads back in growing steps, only as far as needed.
     """
     catch_up = CatchUpWait(wait)
-    end = ask(question, 1 << 52, 0).applied_index
+    end = fetch(row_filter, 1 << 52, 0).applied_index
     back = 4 * lines + 1
     while True:
         start = max(1, end + 1 - back)
         rows: list[Row] = []
         index, position, complete, first = start, 0, False, 0
         while not complete:
-            page = ask(question, index, position)
+            page = fetch(row_filter, index, position)
             first = first or _first(page)
             rows = [*rows, *page.records][-lines:] if lines else []
             index, position = page.next_index, page.next_position
             end = end or page.applied_index
             complete = page.complete and not catch_up.should_retry(page, end)
         # If the node lacks `start`, it has either nothing older or a gap there.
-        if len(rows) >= lines or start == 1 or start < first == _first(ask(question, 1, 0)):
+        if len(rows) >= lines or start == 1 or start < first == _first(fetch(row_filter, 1, 0)):
             return rows, (index, position), index > end > 0
         back *= 4
 

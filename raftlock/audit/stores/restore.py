@@ -14,7 +14,7 @@ FROZEN = frozenset({"GLACIER", "DEEP_ARCHIVE"})
 
 
 @dataclass(slots=True)
-class Thawing:
+class ThawCounts:
     """Counts of objects by restore status."""
 
     readable: int = 0
@@ -33,14 +33,14 @@ def thaw(
     *,
     days: int,
     speed: str,
-    ask: bool,
+    should_request: bool,
     progress: Callable[[str], None] = lambda _: None,
-) -> Thawing:
-    """Count objects by status and, if `ask`, request restores of the archived ones.
+) -> ThawCounts:
+    """Count objects by status and, if `should_request`, request restores of the archived ones.
 
     Raise StoreUnavailable or StoreRefused.
     """
-    found = Thawing()
+    found = ThawCounts()
     for one in objects:
         progress(one.key)
         where = {"Bucket": bucket, "Key": prefix + one.key}
@@ -57,7 +57,7 @@ def thaw(
             elif restore:
                 found.under_way += 1
             else:
-                if ask:
+                if should_request:
                     how: dict[str, Any] = {"GlacierJobParameters": {"Tier": speed.capitalize()}}
                     if not tiered:
                         # A tiered object moves back instead of getting a temporary copy, and S3 refuses Days for it.

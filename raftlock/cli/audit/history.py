@@ -7,14 +7,14 @@ from typing import Any
 import click
 
 from raftlock.audit.analysis.episodes import episodes_of
-from raftlock.audit.analysis.key_history import DELETED, REVOKED, KeyLife
+from raftlock.audit.analysis.key_history import DELETED, REVOKED, KeyLifetime
 from raftlock.audit.analysis.lock_history import (
     CANCELLED,
     DEADLOCK,
     EXPIRED,
     FORCED,
     GIVEN_UP,
-    NOT_TAKEN_UP,
+    NOT_ACCEPTED,
     OPEN,
     RELEASED,
     SESSION_ENDED,
@@ -41,7 +41,7 @@ _HELD = {
     EXPIRED: "expired: the lease was not renewed in time",
     CANCELLED: "cancelled by the client",
     SESSION_ENDED: "the session ended",
-    NOT_TAKEN_UP: "the offer was not accepted in time",
+    NOT_ACCEPTED: "the offer was not accepted in time",
     UNKNOWN: "end unknown: records are missing, or the cluster was recovered",
 }
 _WAITED = {
@@ -112,8 +112,8 @@ def history(
     """
     began, ended = span(since, until)
     named = RowFilter(prefix=resource) if of_keys else RowFilter(resource=resource)
-    question = replace(named, since=began, until=ended)
-    logs, count = open_logs(flags, question, KEYS_SHARD if of_keys else None), 0
+    row_filter = replace(named, since=began, until=ended)
+    logs, count = open_logs(flags, row_filter, KEYS_SHARD if of_keys else None), 0
     with reading(logs, f"reading the history of {resource!r}") as update_progress:
         for episode in episodes_of(logs, resource, of_keys=of_keys):
             update_progress()
@@ -127,12 +127,12 @@ def history(
         click.echo("\n]" if count else "[]")
     warn_missing(logs)
     if not count:
-        is_cut = bool(logs.replaced) or any(part.beginning for part in logs.parts)
-        if not is_cut:
+        is_truncated = bool(logs.replaced) or any(part.beginning for part in logs.parts)
+        if not is_truncated:
             message = f"no records of {resource!r}{describe_span(began, ended)}"
         else:
             message = f"no retained records of {resource!r}{describe_span(began, ended)}"
-        if is_cut and flags["url"] is None:
+        if is_truncated and flags["url"] is None:
             message += "; if older ones were shipped, add --from"
         elif began is not None:
             # A lock can be held for hours without producing a record.
@@ -147,17 +147,17 @@ def history(
         click.get_current_context().exit(EXIT_NOT_HELD)
 
 
-def to_json(episode: Episode | KeyLife) -> dict[str, object]:
+def to_json(episode: Episode | KeyLifetime) -> dict[str, object]:
     """Return an episode's JSON form, without empty fields."""
-    kind = "key" if isinstance(episode, KeyLife) else "waited"
+    kind = "key" if isinstance(episode, KeyLifetime) else "waited"
     values = asdict(episode, dict_factory=_without_empty)
     if isinstance(episode, Holding):
-        del values["taken_up"]
+        del values["accepted"]
         if episode.forced:
             values["forced"] = asdict(episode.forced)
         if not episode.omitted:
             del values["omitted"]
-        kind = "held" if episode.taken_up else "offered"
+        kind = "held" if episode.accepted else "offered"
     values["end"] = episode.end or "open"
     return {"what": kind, **values}
 
@@ -166,46 +166,52 @@ def _without_empty(fields: list[tuple[str, Any]]) -> dict[str, Any]:
     return {name: value for name, value in fields if value not in (None, "", [])}
 
 
-def in_words(episode: Episode | KeyLife) -> str:
+def in_words(episode: Episode | KeyLifetime) -> str:
     """Format an episode as one line."""
-    if isinstance(episode, KeyLife):
+    if isinstance(episode, KeyLifetime):
         return printable(_key(episode))
     return printable(_holding(episode) if isinstance(episode, Holding) else _waiting(episode))
 
 
-def _key(life: KeyLife) -> str:
-    verb = "still exists" if life.end == OPEN else f"existed{_how_long(life.since, life.until)}"
-    parts = [f"{_clock(life.since)}  {life.key} {verb}"]
-    if life.end != OPEN:
-        parts.append(_KEY_ENDS[life.end])
-    if life.address:
-        parts.append(f"written by {' at '.join(filter(None, (life.principal, life.address)))}")
-    if not life.first_in_line:
-        parts.append("behind an older key throughout")
-    elif life.since and life.waited_until:
+def _key(lifetime: KeyLifetime) -> str:
+    verb = (
+        "still exists"
+        if lifetime.end == OPEN
+        else f"existed{_how_long(lifetime.since, lifetime.until)}"
+    )
+    parts = [f"{_clock(lifetime.since)}  {lifetime.key} {verb}"]
+    if lifetime.end != OPEN:
+        parts.append(_KEY_ENDS[lifetime.end])
+    if lifetime.address:
         parts.append(
-            f"behind an older key for {duration(milliseconds(life.since, life.waited_until))}"
+            f"written by {' at '.join(filter(None, (lifetime.principal, lifetime.address)))}"
         )
-    if life.writes > 1:
-        parts.append(counted(life.writes, "write"))
-    if life.lease:
-        parts.append(f"lease {life.lease}")
-    return "; ".join([*parts, f"create revision {life.create_revision}"])
+    if not lifetime.first_in_line:
+        parts.append("behind an older key throughout")
+    elif lifetime.since and lifetime.waited_until:
+        parts.append(
+            f"behind an older key for {duration(milliseconds(lifetime.since, lifetime.waited_until))}"
+        )
+    if lifetime.writes > 1:
+        parts.append(counted(lifetime.writes, "write"))
+    if lifetime.lease:
+        parts.append(f"lease {lifetime.lease}")
+    return "; ".join([*parts, f"create revision {lifetime.create_revision}"])
 
 
 def _holding(holding: Holding) -> str:
-    began = holding.since if holding.taken_up else holding.offered
+    began = holding.since if holding.accepted else holding.offered
     who = holding.owner or "an unknown owner"
-    verb = "held the lock" if holding.taken_up else "was offered the lock"
+    verb = "held the lock" if holding.accepted else "was offered the lock"
     if holding.end == OPEN:
-        verb = "still holds the lock" if holding.taken_up else f"{verb} and may be using it"
+        verb = "still holds the lock" if holding.accepted else f"{verb} and may be using it"
     parts = [f"{_clock(began)}  {who} {verb}{_how_long(began, holding.until)}"]
     if holding.end == FORCED:
         parts.append(f"force-released {_by(holding.forced)}")
     elif holding.end != OPEN:
         parts.append(_HELD[holding.end] + _from_elsewhere(holding))
     # Older clients may start work on an offer, but then never cancel it.
-    if not holding.taken_up and holding.end not in (OPEN, CANCELLED):
+    if not holding.accepted and holding.end not in (OPEN, CANCELLED):
         parts.append("it may have been in use")
     for force in holding.forcings:
         if force is not holding.forced or holding.end != FORCED:

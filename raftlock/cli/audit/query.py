@@ -73,8 +73,8 @@ def query(
     """
     began, ended = span(since, until)
     filters = {name: flags[name] for name in ("resource", "prefix", "owner", "token", "operation")}
-    question = RowFilter(**filters, since=began, until=ended)
-    logs = open_logs(flags, question, shard)
+    row_filter = RowFilter(**filters, since=began, until=ended)
+    logs = open_logs(flags, row_filter, shard)
     with (
         reading(logs, "querying") as update_progress,
         writing(form, out, sharded=logs.is_sharded) as output,

@@ -72,14 +72,14 @@ def report(
       69  the object store or all nodes (of any one shard) are unreachable
     """
     began, ended = span(since, until)
-    question = RowFilter(prefix=prefix, since=began, until=ended)
-    logs, tally = open_logs(flags, question, shard), Tally()
+    row_filter = RowFilter(prefix=prefix, since=began, until=ended)
+    logs, tally = open_logs(flags, row_filter, shard), Tally()
     with reading(logs, "summarizing") as update_progress:
         for rows in batched(logs.rows(), BATCH_ROWS, strict=False):
             tally.add(rows)
             update_progress()
     tally.finish()
-    has_result = bool(tally.rows) or not logs.silent
+    has_result = bool(tally.rows) or not logs.unreachable
     if html is not None and has_result:
         # If no node responded, an empty page must not replace the previous one.
         text = page(
@@ -88,7 +88,7 @@ def report(
             top=top,
             prefix=prefix or "",
             warnings=[
-                *(about(log, "no node answered") for log, _ in logs.silent if log),
+                *(about(log, "no node answered") for log, _ in logs.unreachable if log),
                 *warnings_of(logs),
             ],
         )
@@ -98,7 +98,7 @@ def report(
         except OSError as error:
             fail(f"--html: {html}: {error.strerror or error}")
     if as_json or has_result:
-        text = as_text(tally, top, asked=describe_span(began, ended))
+        text = as_text(tally, top, time_range=describe_span(began, ended))
         emit(as_json, {**to_json(tally, top), **_coverage(logs, tally)}, text)
     warn_missing(logs)
 
@@ -115,7 +115,7 @@ def _coverage(logs: Logs, tally: Tally) -> dict[str, Any]:
         begins.setdefault(where.get("shard", 0), at)
     if not logs.is_sharded:
         return {"missing": missing, "begins": begins[0]}
-    unread = sorted({*logs.absent, *(log.shard for log, _ in logs.silent if log)})
+    unread = sorted({*logs.absent, *(log.shard for log, _ in logs.unreachable if log)})
     missing += [{"shard": number, "first": 1, "last": None} for number in unread]
     shards = [{"shard": n, "records": tally.shards[n], "begins": at} for n, at in begins.items()]
     return {"missing": missing, "shards": shards}
@@ -152,10 +152,10 @@ def to_json(tally: Tally, top: int) -> dict[str, Any]:
     }
 
 
-def as_text(tally: Tally, top: int, asked: str = "") -> str:
-    """Format the report as text. `asked` describes the requested time range."""
+def as_text(tally: Tally, top: int, time_range: str = "") -> str:
+    """Format the report as text. `time_range` describes the requested time range."""
     if not tally.rows:
-        return f"no records{asked}"
+        return f"no records{time_range}"
     lines = [f"{tally.rows:,} records, {tally.first} to {tally.last}"]
     if tally.uses.cut:
         lines.append("too many distinct locks to track: per-lock counts may be too low")

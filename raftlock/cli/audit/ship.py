@@ -126,7 +126,7 @@ def ship(
             counts.passed_s = time.time()
             report_metrics(shipper.waiting()[0])
             if once or found.shipped or found.closed:
-                show_found(as_json, found, tier, shipper.log)
+                show_pass(as_json, found, tier, shipper.log)
             for damage in found.damages:
                 warn(f"{directory.path}: {damage}")
             if once:
@@ -150,13 +150,13 @@ def show_lag(as_json: bool, lag: Lag, now_s: float) -> None:
     emit(as_json, values, text)
 
 
-def show_found(as_json: bool, found: PassResult, tier: ObjectStore, log: ShardLog | None) -> None:
+def show_pass(as_json: bool, found: PassResult, tier: ObjectStore, log: ShardLog | None) -> None:
     """Print what a pass did."""
     keys = [full_key(part_of(tier, log), key) for key in found.shipped]
     which = "" if log is None else f" --shard {log.shard} --generation {log.generation}"
     values: dict[str, Any] = {
         "shipped": keys,
-        "there": found.there,
+        "there": found.already_shipped,
         "closed": found.closed,
         "older": found.older,
         "given_up": found.given_up,
@@ -179,5 +179,6 @@ def show_found(as_json: bool, found: PassResult, tier: ObjectStore, log: ShardLo
     emit(
         as_json,
         values,
-        "\n".join(lines) or f"nothing new; {counted(found.there, 'segment')} already shipped",
+        "\n".join(lines)
+        or f"nothing new; {counted(found.already_shipped, 'segment')} already shipped",
     )

@@ -66,8 +66,8 @@ def sql(
         fail("this command needs duckdb: pip install 'raftlock[sql]'", EXIT_USAGE)
     need_extra()
     began, ended = span(since, until)
-    question = RowFilter(since=began, until=ended)
-    logs = open_logs(flags, question, shard)
+    row_filter = RowFilter(since=began, until=ended)
+    logs = open_logs(flags, row_filter, shard)
     from raftlock.audit.analysis.sql import EmptyStatement, StatementFailed, start_engine
 
     if not any(part.tier is not None or part.nodes for part in logs.parts):

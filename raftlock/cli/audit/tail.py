@@ -20,10 +20,10 @@ from raftlock.audit.sources.feeds import DiskFeed, Feed, NodeFeed
 from raftlock.audit.sources.nodes import Failover
 from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.audit.output.coverage import REPLACED, beginning_text, failures_text
-from raftlock.cli.audit.output.escaping import json_text, said
+from raftlock.cli.audit.output.escaping import json_text, without_empty
 from raftlock.cli.audit.sources.data_dir import find_all
 from raftlock.cli.audit.sources.nodes import (
-    check_question,
+    check_filter,
     nodes_of_shards,
     open_nodes,
     operation_option,
@@ -110,22 +110,22 @@ def tail(
     """
     # `fail` reads this flag from the context.
     del as_json
-    question = RowFilter(**filters, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
+    row_filter = RowFilter(**filters, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
     if filters["operation"] in TIMERS and not everything:
         raise click.UsageError(f"--operation {filters['operation']} requires --data and --all")
-    wanted = partial(shards_for, question, shard)
+    wanted = partial(shards_for, row_filter, shard)
     try:
         with exit_on_error(), ExitStack() as stack:
             feeds: Sequence[Feed]
             if data is not None and offline(has_data=True):
-                feeds = _disk_feeds(data, question, wanted, everything=everything)
+                feeds = _disk_feeds(data, row_filter, wanted, everything=everything)
                 progress = partial(Progress, "reading")
             elif everything:
                 raise click.UsageError("--all requires --data")
             else:
-                feeds = _node_feeds(endpoints, timeout, question, wanted, stack)
+                feeds = _node_feeds(endpoints, timeout, row_filter, wanted, stack)
                 progress = partial(asking, timeout)
-            _print_last(feeds, lines, question, progress)
+            _print_last(feeds, lines, row_filter, progress)
             if follow:
                 _follow(feeds, progress)
     except KeyboardInterrupt:
@@ -133,14 +133,14 @@ def tail(
 
 
 def _print_last(
-    feeds: Sequence[Feed], lines: int, question: RowFilter, progress: Callable[[], Progress]
+    feeds: Sequence[Feed], lines: int, row_filter: RowFilter, progress: Callable[[], Progress]
 ) -> None:
     with progress():
         latest = deque(by_time([labelled(feed.last(lines), feed.log) for feed in feeds]), lines)
     _print(latest)
     for feed in feeds:
         if len(latest) < lines:
-            _warn_truncated(feed, question)
+            _warn_truncated(feed, row_filter)
         _warn_of_gaps(feed)
 
 
@@ -158,15 +158,15 @@ def _follow(feeds: Sequence[Feed], progress: Callable[[], Progress]) -> NoReturn
 
 def _print(rows: Iterable[Row]) -> None:
     for row in rows:
-        click.echo(json_text(said(row)))
+        click.echo(json_text(without_empty(row)))
 
 
-def _warn_truncated(feed: Feed, question: RowFilter) -> None:
+def _warn_truncated(feed: Feed, row_filter: RowFilter) -> None:
     """Say why fewer records were printed than asked for, if older ones are gone."""
     log, beginning = feed.log, feed.beginning()
-    if beginning is not None and beginning.truncates(question.since):
+    if beginning is not None and beginning.truncates(row_filter.since):
         warn(about(log, beginning_text(beginning)))
-    if log and log.generation and (beginning is None or beginning.is_after(question.since)):
+    if log and log.generation and (beginning is None or beginning.is_after(row_filter.since)):
         warn(about(log, REPLACED))
 
 
@@ -181,12 +181,12 @@ def _warn_of_gaps(feed: Feed) -> None:
 
 
 def _disk_feeds(
-    data: Path, question: RowFilter, wanted: Callable[[int], range], *, everything: bool
+    data: Path, row_filter: RowFilter, wanted: Callable[[int], range], *, everything: bool
 ) -> list[DiskFeed]:
     found = find_all(data)
     numbers = wanted(shard_count_of(found))
     feeds = [
-        DiskFeed(found[log], log, question, everything=everything)
+        DiskFeed(found[log], log, row_filter, everything=everything)
         for log in select_logs(found, numbers)
     ]
     has = {feed.log.shard if feed.log else 0 for feed in feeds}
@@ -198,17 +198,17 @@ def _disk_feeds(
 def _node_feeds(
     endpoints: str,
     timeout_s: float,
-    question: RowFilter,
+    row_filter: RowFilter,
     wanted: Callable[[int], range],
     stack: ExitStack,
 ) -> list[NodeFeed]:
     nodes = stack.enter_context(closing(Failover(open_nodes(endpoints, timeout_s))))
-    check_question(question)
+    check_filter(row_filter)
     with asking(timeout_s):
         is_sharded = nodes.is_sharded()
     if not is_sharded:
         wanted(1)
-        return [NodeFeed(nodes, None, question)]
+        return [NodeFeed(nodes, None, row_filter)]
     nodes.close()
     found = asyncio.run(survey(parse_endpoints(endpoints), timeout_s, wanted))
     if not found.is_sharded:
@@ -220,5 +220,5 @@ def _node_feeds(
             why = failures_text(members)
             fail(about(log, f"{why} (--shard selects a single shard)"), EXIT_UNAVAILABLE)
         nodes = stack.enter_context(closing(Failover(members)))
-        feeds.append(NodeFeed(nodes, log, question))
+        feeds.append(NodeFeed(nodes, log, row_filter))
     return feeds

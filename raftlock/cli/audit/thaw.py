@@ -16,7 +16,7 @@ from raftlock.cli.shards.option import chosen, shard_option
 from raftlock.cli.times import span, times_options
 
 if TYPE_CHECKING:
-    from raftlock.audit.stores.restore import Thawing
+    from raftlock.audit.stores.restore import ThawCounts
 
 
 @click.command()
@@ -77,11 +77,11 @@ def thaw(
     """
     place = parse_bucket(url)
     began, ended = span(since, until)
-    question = RowFilter(since=began, until=ended)
+    row_filter = RowFilter(since=began, until=ended)
     shipments = open_archive(url, endpoint, region)
     logs = select_logs(shipments.logs, chosen(shard, shipments.shard_count))
     from raftlock.audit.query.parquet_scan import objects_in_range
-    from raftlock.audit.stores import restore as thawing
+    from raftlock.audit.stores import restore
     from raftlock.audit.stores.s3 import connect
 
     with exit_on_error(), Progress("checking objects") as progress:
@@ -89,14 +89,14 @@ def thaw(
         def update_progress(key: str) -> None:
             progress.detail = key
 
-        found = thawing.thaw(
+        found = restore.thaw(
             connect(endpoint=endpoint, region=region),
             place.bucket,
             place.prefix,
-            objects_in_range(shipments.tier, logs, question),
+            objects_in_range(shipments.tier, logs, row_filter),
             days=days,
             speed=speed,
-            ask=should_apply,
+            should_request=should_apply,
             progress=update_progress,
         )
     emit(
@@ -106,9 +106,11 @@ def thaw(
     )
 
 
-def _text(found: Thawing, did: bool) -> str:
+def _text(found: ThawCounts, has_requested: bool) -> str:
     lines = [f"{counted(found.readable, 'object')} readable, {found.under_way} being restored"]
     if found.frozen:
         lines.append(f"{counted(found.frozen, 'object')} archived ({found.frozen_size} bytes)")
-        lines.append("restore requested" if did else "dry run: add --apply to request the restore")
+        lines.append(
+            "restore requested" if has_requested else "dry run: add --apply to request the restore"
+        )
     return "\n".join(lines)

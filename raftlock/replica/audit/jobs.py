@@ -105,7 +105,7 @@ class AuditRunner:
             case RecordJob(records, _):
                 return self._log.append(records)
             case ShowJob():
-                return self._log.show()
+                return self._log.publish_pending()
             case CheckpointJob():
                 return self._log.checkpoint()
             case InstallAuditJob(index, state):

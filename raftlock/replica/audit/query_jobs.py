@@ -70,7 +70,7 @@ class RecordsRunner:
     def __init__(
         self, files: Files | None, *, pace: Callable[[], Callable[[], bool]] = lambda: lambda: True
     ) -> None:
-        """`pace` is called once per page, and returns that page's `Bounds.goes_on` callback."""
+        """`pace` is called once per page, and returns that page's `Bounds.should_continue` callback."""
         self._files = files
         self._reader = PageReader(files) if files is not None else None
         self._pace = pace
@@ -96,7 +96,7 @@ class RecordsRunner:
         request = job.request
         if self._reader is None:
             return refused(request.id, "no_audit", "this node keeps no audit")
-        bounds = Bounds(records=request.limit, goes_on=self._pace())
+        bounds = Bounds(records=request.limit, should_continue=self._pace())
         start = Place(request.from_index, request.from_position)
         try:
             page = self._reader.read(question_of(request, cycles=job.cycles), start, bounds)

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from raftlock.audit import AuditDamaged, Finished, RetentionPolicy
 from raftlock.audit.segments.backfill import (
+    GapToFill,
     Part,
-    Wanted,
     check_blocks,
     check_head,
     file_size_max,
@@ -165,7 +165,7 @@ class Backfiller:
         is_fetched = self._assemble(lacking, bytes(HEADER_SIZE), peers)
         return is_fetched and self._install(FillOpenJob(lacking), peers)
 
-    def _fetch_last(self, wanted: Wanted, view: BackfillView, peers: list[NodeId]) -> bool:
+    def _fetch_last(self, wanted: GapToFill, view: BackfillView, peers: list[NodeId]) -> bool:
         """Fetch the last segment of a gap, whole or in fragments. Return whether it was installed."""
         gap, newer = wanted.gap, [peer for peer in peers if peer not in view.older]
         # A zero digest means that this node's chain starts after the gap, so nothing fetched could be verified.
@@ -188,7 +188,7 @@ class Backfiller:
                 self._look_behind(peer, wanted, view)
         return False
 
-    def _look_behind(self, peer: NodeId, wanted: Wanted, view: BackfillView) -> None:
+    def _look_behind(self, peer: NodeId, wanted: GapToFill, view: BackfillView) -> None:
         """Note if a member has older segments of a gap whose last one is lost, and with it their digests."""
         if (part := self._ask_block(peer, wanted.gap.last, 0, 0)).size:
             header = decode_header(part.data, file=FETCHED)

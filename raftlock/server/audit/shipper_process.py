@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftlock.audit import AUDIT_DIRECTORY
-from raftlock.audit.shipping.worker import FAILURES, LEAD, STAND_BY, Order
+from raftlock.audit.shipping.worker import FAILURES, LEAD, STAND_BY, WorkerConfig
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.runtime.supervisor import Supervisor
@@ -53,7 +53,7 @@ class ShippedFile:
 
 def shipper_command(config: ServerConfig) -> list[str]:
     """Return the command line of this node's shipper."""
-    order = Order(
+    order = WorkerConfig(
         directory=str(config.data_dir / AUDIT_DIRECTORY),
         url=config.audit_tier,
         endpoint=config.audit_endpoint,

@@ -51,7 +51,7 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
     log = AuditLog(OsDisk(folder / "audit"), cluster_id=CLUSTER, rule=RULE, keep=None)
     log.recover(snapshot_index=0, state=None)
     log.append(records(1, LENGTH))
-    log.show()
+    log.publish_pending()
     return folder
 
 

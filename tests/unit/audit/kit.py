@@ -90,14 +90,14 @@ class Busy(Directory):
         self._source, self._log = SimSource(disk), audit_on(disk)
         self._length, self._step, self._looks = length, step, 0
         self._log.append(records()[:length])
-        self._log.show()
+        self._log.publish_pending()
 
     def _go_on(self) -> None:
         length, self._length = self._length, self._length + self._step
         self._log.append(records()[length : self._length])
         self._looks += 1
         if self._looks % 4 == 0:
-            self._log.show()
+            self._log.publish_pending()
 
     def list(self) -> list[str]:
         """See Source."""

@@ -54,17 +54,17 @@ def warn_missing(logs: Logs) -> None:
     for warning in warnings_of(logs):
         warn(warning)
     for part in logs.parts:
-        if not all(node.failure for node in part.asked):
-            for node in part.asked:
+        if not all(node.failure for node in part.remotes):
+            for node in part.remotes:
                 if node.failure:
                     warn(about(part.log, f"{node.failure}; using the other nodes"))
-    if not (silent := logs.silent):
+    if not (unreachable := logs.unreachable):
         return
     problem = "\n".join(
         about(log, f"could not read records from any node: {failures_text(nodes)}")
-        for log, nodes in silent
+        for log, nodes in unreachable
     )
-    if all(nodes and all(node.is_forbidden for node in nodes) for _, nodes in silent):
+    if all(nodes and all(node.is_forbidden for node in nodes) for _, nodes in unreachable):
         fail(problem, EXIT_ERROR, answered=True)
     fail(f"{problem} ({_OTHER_SOURCES})", EXIT_UNAVAILABLE, answered=True)
 
@@ -85,5 +85,5 @@ def cost_text(logs: Logs) -> str:
     total = logs.total
     opened = f"{total('objects_opened')} of {total('objects')} objects opened"
     groups = f"{total('groups_read')} of {total('groups')} row groups read"
-    asked = f"{total('read_size')} of {total('size')} bytes in {total('requests')} requests"
-    return f"{opened}; {groups}; {asked}; {total('records')} entries read from nodes"
+    remotes = f"{total('read_size')} of {total('size')} bytes in {total('requests')} requests"
+    return f"{opened}; {groups}; {remotes}; {total('records')} entries read from nodes"

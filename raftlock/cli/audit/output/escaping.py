@@ -45,6 +45,6 @@ class CsvFields(dict[str, str]):
         return field
 
 
-def said(row: dict[str, Any]) -> dict[str, Any]:
+def without_empty(row: dict[str, Any]) -> dict[str, Any]:
     """Return a row without its empty fields."""
     return {name: value for name, value in row.items() if value is not None and value != ""}

@@ -13,7 +13,7 @@ import click
 from raftlock.audit.query.rows import Row
 from raftlock.audit.shards import COLUMNS
 from raftlock.audit.stores.whole_file import whole_file
-from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text, said
+from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text, without_empty
 from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock_wire.status import Status
@@ -45,7 +45,7 @@ class Lines:
         self._file = file
 
     def write(self, row: Row) -> None:
-        self._file.write(json_text(said(row)).encode() + b"\n")
+        self._file.write(json_text(without_empty(row)).encode() + b"\n")
 
     def end(self) -> None:
         """Write nothing: this format has no trailer."""
@@ -59,7 +59,7 @@ class Array:
         self._between = b"[\n"
 
     def write(self, row: Row) -> None:
-        self._file.write(self._between + json_text(said(row)).encode())
+        self._file.write(self._between + json_text(without_empty(row)).encode())
         self._between = b",\n"
 
     def end(self) -> None:

@@ -186,8 +186,8 @@ def _short(number: int) -> str:
 def clock_labels(start: float, end: float) -> list[Label]:
     """Return labels for round times, each with its position as a fraction of the axis."""
     # Labels without seconds are narrower, so one more fits.
-    fits = (s for s in CLOCK_STEPS if (TICKS + (s >= 60)) * s >= end - start)
-    step = next(fits, CLOCK_STEPS[-1])
+    matches = (s for s in CLOCK_STEPS if (TICKS + (s >= 60)) * s >= end - start)
+    step = next(matches, CLOCK_STEPS[-1])
     labels = []
     for seconds in range(math.ceil(start / step) * step, math.floor(end) + 1, step):
         form = "%d %b" if seconds % 86_400 == 0 else "%H:%M" if step >= 60 else "%H:%M:%S"

@@ -32,9 +32,11 @@ class ClientConnection:
         self._pages, self._timeout_s = pages, timeout_s
         self.address = pages.address
 
-    def page(self, question: RowFilter, index: int, position: int) -> AuditPage:
+    def page(self, row_filter: RowFilter, index: int, position: int) -> AuditPage:
         with _as_node_error():
-            return self._pages.page(to_ask(question), from_index=index, from_position=position)
+            return self._pages.page(
+                to_client_filter(row_filter), from_index=index, from_position=position
+            )
 
     def is_sharded(self) -> bool:
         # The hello, which reading needs anyway, has the answer.
@@ -124,16 +126,16 @@ def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]]
     )
 
 
-def check_question(question: RowFilter) -> None:
+def check_filter(row_filter: RowFilter) -> None:
     """Exit with a usage error if nodes would reject the query."""
     try:
-        audit_request(to_ask(question), limit=1)
+        audit_request(to_client_filter(row_filter), limit=1)
     except BadField as error:
         params = click.get_current_context().command.params
         is_argument = any(p.name == error.field and isinstance(p, click.Argument) for p in params)
         fail(f"{error}" if is_argument else f"--{error}", EXIT_USAGE)
 
 
-def to_ask(question: RowFilter) -> AuditQuestion:
+def to_client_filter(row_filter: RowFilter) -> AuditQuestion:
     """Convert a filter to the client's type."""
-    return AuditQuestion(**{f.name: getattr(question, f.name) for f in fields(AuditQuestion)})
+    return AuditQuestion(**{f.name: getattr(row_filter, f.name) for f in fields(AuditQuestion)})

@@ -16,7 +16,7 @@ from raftlock.cli.audit.errors import exit_on_error
 from raftlock.cli.audit.output.coverage import warnings_of
 from raftlock.cli.audit.sources.data_dir import find_all
 from raftlock.cli.audit.sources.nodes import (
-    check_question,
+    check_filter,
     nodes_of_shards,
     open_nodes,
     probe_nodes,
@@ -30,9 +30,9 @@ from raftlock.cli.shards.option import chosen, shard_option
 only_shard = shard_option("Read only this shard.")
 
 
-def shards_for(question: RowFilter, shard: int | None, count: int) -> range:
+def shards_for(row_filter: RowFilter, shard: int | None, count: int) -> range:
     """Return the shards that a query reads: that of --shard, or else those that can have its locks."""
-    return chosen(shard_of_filter(question, count) if shard is None else shard, count)
+    return chosen(shard_of_filter(row_filter, count) if shard is None else shard, count)
 
 
 def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -70,14 +70,14 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @exit_on_error()
-def open_logs(flags: dict[str, Any], question: RowFilter, shard: int | None = None) -> Logs:
+def open_logs(flags: dict[str, Any], row_filter: RowFilter, shard: int | None = None) -> Logs:
     """Open the logs that a query needs, in the sources that `source_options` named.
 
     Nodes are asked unless --data is given. With --from alone they are not, because the default
     addresses may belong to another cluster than the one that shipped.
     """
     url, data, endpoints = flags["url"], flags["data"], flags["endpoints"]
-    catalog, wanted = Catalog(), partial(shards_for, question, shard)
+    catalog, wanted = Catalog(), partial(shards_for, row_filter, shard)
     names = [] if url is None else [url]
     if url is not None:
         catalog.add_store(url, open_archive(url, flags["endpoint"], flags["region"]))
@@ -91,9 +91,9 @@ def open_logs(flags: dict[str, Any], question: RowFilter, shard: int | None = No
             catalog.add_directory(log, directory)
     elif url is None or _source("endpoints") is not ParameterSource.DEFAULT:
         names.append(endpoints)
-        check_question(question)
+        check_filter(row_filter)
         _add_nodes(catalog, endpoints, flags["timeout"], wanted)
-    logs = catalog.logs(question, wanted(catalog.shard_count), ", ".join(names))
+    logs = catalog.logs(row_filter, wanted(catalog.shard_count), ", ".join(names))
     if not logs.parts and not logs.unreached:
         fail("\n".join(warnings_of(logs)))
     return logs

@@ -19,7 +19,7 @@ _ENDS = {
     ends.TIMED_OUT: ("Timed out", "warn"),
     ends.DEADLOCK: ("Deadlock", "bad"),
     ends.GIVEN_UP: ("Replaced by a later acquire", "plain"),
-    ends.NOT_TAKEN_UP: ("Offer not accepted", "warn"),
+    ends.NOT_ACCEPTED: ("Offer not accepted", "warn"),
     ends.UNKNOWN: ("End not recorded", "plain"),
 }
 
@@ -59,7 +59,7 @@ class Timeline(NamedTuple):
 
 def timeline(rows: list[Row], present: Description, now_us: int) -> Timeline:
     """Combine the audit's rows with the present holders and waiters, who may be older than those, or newer."""
-    by_key = {_key(episode): episode for episode in LockHistory().tell(rows)}
+    by_key = {_key(episode): episode for episode in LockHistory().episodes(rows)}
     current = set()
     for info in (*present.holders, *present.queue):
         live = _episode_of(info)

@@ -88,7 +88,7 @@ def told(episode: Episode) -> tuple[Any, ...]:
     """Return a chapter in the twin's words."""
     if isinstance(episode, Holding):
         c = episode
-        assert c.taken_up == (c.since is not None)
+        assert c.accepted == (c.since is not None)
         return (c.token, c.owner, c.ttl_ms or 0, c.offered, c.since, c.until, c.end)
     w: Waiting = episode
     return ((w.session, w.slot, w.n), w.since, w.until, w.end)
@@ -132,7 +132,7 @@ def test_the_story_is_what_a_twin_saw(seed: int, length: int) -> None:
             twin.look(table, groups[0][2].fields(), iso(wall_us))
 
     for twin in twins:
-        story = LockHistory().tell(row for row in rows if row.get("resource") == twin.name)
+        story = LockHistory().episodes(row for row in rows if row.get("resource") == twin.name)
         assert sorted(map(told, story), key=repr) == sorted(twin.end(), key=repr)
 
 
@@ -145,7 +145,7 @@ def test_a_story_that_begins_in_the_middle_says_so() -> None:
     """The end of a grant whose beginning is not there has no beginning, and keeps its owner."""
     expire = _row("expire", 1, token=7, owner="o", session=1, reason="its time passed")
 
-    [episode] = LockHistory().tell([expire])
+    [episode] = LockHistory().episodes([expire])
 
     assert isinstance(episode, Holding)
     assert (episode.owner, episode.since, episode.until, episode.end) == (
@@ -159,7 +159,7 @@ def _refused(second: int, token: int, owner: str) -> dict[str, Any]:
 
 def test_who_is_refused_says_who_holds_it() -> None:
     """Where the grant is older than the first record, and nothing ends it, it is told with those it kept out."""
-    [episode] = LockHistory().tell([_refused(1, 7, "ann"), _refused(2, 7, "ann")])
+    [episode] = LockHistory().episodes([_refused(1, 7, "ann"), _refused(2, 7, "ann")])
 
     assert episode == Holding(token=7, owner="ann", refused=2)
 
@@ -169,7 +169,7 @@ def test_a_late_retry_brings_no_holder_back() -> None:
     over = [_row("release", 1, token=7, owner="ann"), _refused(2, 7, "ann"), _refused(3, 6, "eve")]
     older = [_refused(1, 7, "ann"), _refused(2, 8, "bob"), _refused(3, 7, "ann")]
 
-    told_of = [[(c.owner, c.end) for c in LockHistory().tell(rows)] for rows in (over, older)]
+    told_of = [[(c.owner, c.end) for c in LockHistory().episodes(rows)] for rows in (over, older)]
 
     assert told_of == [[("ann", "released")], [("ann", "unknown"), ("bob", "")]]
 
@@ -184,7 +184,7 @@ def test_a_hole_in_the_records_loses_no_holder() -> None:
     tally.add(rows)
     tally.finish()
 
-    told_of = [(c.owner, c.end) for c in LockHistory().tell(rows)]
+    told_of = [(c.owner, c.end) for c in LockHistory().episodes(rows)]
 
     assert told_of == [("ann", "unknown"), ("bob", "released")]
     assert (tally.still_held, tally.holds) == (0, [])
@@ -199,7 +199,7 @@ def test_a_forced_end_says_who_when_and_why() -> None:
         _row("expire", 3, **grant, reason="its time passed without a renewal"),
     ]  # fmt: skip
 
-    [episode] = LockHistory().tell(rows)
+    [episode] = LockHistory().episodes(rows)
 
     assert isinstance(episode, Holding)
     assert episode.forced is not None
@@ -212,7 +212,7 @@ def test_a_grant_over_another_tells_of_missing_records() -> None:
     """A grant that begins while another is held: the end of that one is unknown, and it is not made up."""
     rows = [_row("acquire", s, token=s, owner="o", session=1, slot=0, n=s) for s in (1, 2)]
 
-    assert [episode.end for episode in LockHistory().tell(rows)] == ["unknown", ""]
+    assert [episode.end for episode in LockHistory().episodes(rows)] == ["unknown", ""]
 
 
 def test_renewals_that_a_leader_counted_are_told() -> None:
@@ -226,7 +226,7 @@ def test_renewals_that_a_leader_counted_are_told() -> None:
         {**base, "operation": "release", "renewals": 2},
     ]
 
-    [hold] = LockHistory().tell(rows)
+    [hold] = LockHistory().episodes(rows)
 
     assert isinstance(hold, Holding)
     assert hold.renewals == 6

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from raftlock.audit.analysis.lock_history import (
     EXPIRED,
-    NOT_TAKEN_UP,
+    NOT_ACCEPTED,
     Holding,
     LockHistory,
     milliseconds,
@@ -39,14 +39,16 @@ def test_it_agrees_with_the_stories(seed: int) -> None:
     tally.add(rows(seed))
 
     for name, use in tally.uses.top(10):
-        story = list(LockHistory().tell(row for row in rows(seed) if row.get("resource") == name))
+        story = list(
+            LockHistory().episodes(row for row in rows(seed) if row.get("resource") == name)
+        )
         holds = [c for c in story if isinstance(c, Holding)]
         over = [(c.offered or c.since, c.until) for c in holds if c.until is not None]
         held_ms = sum(milliseconds(since or "", until) for since, until in over)
         assert (use.granted, use.queued, use.expired, round(use.held_ms, 3)) == (
             len(holds),
             len(story) - len(holds) + sum(c.waited_ms is not None for c in holds),
-            sum(c.end in (EXPIRED, NOT_TAKEN_UP) for c in holds),
+            sum(c.end in (EXPIRED, NOT_ACCEPTED) for c in holds),
             round(held_ms, 3),
         )
     told = sum(bin_["granted"] for bin_ in tally.timeline.bins)

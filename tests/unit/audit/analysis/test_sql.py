@@ -200,7 +200,7 @@ def test_a_store_that_fails_under_a_statement_is_said(
 ) -> None:
     """In its own words and with its own exit code, though the engine passes on only a text. No read is left over."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
-    read, leave, left = FileStore.read, Readers.leave, []
+    read, leave, left = FileStore.read, Readers.drain, []
 
     def failing(tier: FileStore, key: str, **part: Any) -> bytes:
         if key.endswith(".parquet"):
@@ -208,7 +208,7 @@ def test_a_store_that_fails_under_a_statement_is_said(
         return read(tier, key, **part)
 
     monkeypatch.setattr(FileStore, "read", failing)
-    monkeypatch.setattr(Readers, "leave", lambda *arguments: left.append(leave(*arguments)))
+    monkeypatch.setattr(Readers, "drain", lambda *arguments: left.append(leave(*arguments)))
 
     result = run("sql", "select sum(token) from records", "--from", places[0])
 
@@ -383,10 +383,10 @@ def test_nobody_leaves_while_a_read_is_under_way(places: tuple[str, Path], tmp_p
     assert began.wait(30)
     del batches
 
-    early = readers.leave(limit_s=0)
+    early = readers.drain(limit_s=0)
     goes_on.set()
 
-    assert (early, readers.leave()) == (False, True)
+    assert (early, readers.drain()) == (False, True)
 
 
 def test_a_store_that_fails_is_not_waited_for(places: tuple[str, Path], tmp_path: Path) -> None:
@@ -402,7 +402,7 @@ def test_a_store_that_fails_is_not_waited_for(places: tuple[str, Path], tmp_path
     with pytest.raises(Exception, match="it is away") as raised:
         dataset_of(tier, archive, Cost(), readers).to_table()
 
-    assert readers.leave(raised.value, limit_s=30)
+    assert readers.drain(raised.value, limit_s=30)
 
 
 def test_other_readers_take_the_objects(places: tuple[str, Path], tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ class Story:
 
     def history(self, resource, skipped=0):
         rows = [row for row in self.rows[skipped:] if row.get("resource") == resource]
-        return list(LockHistory().tell(rows))
+        return list(LockHistory().episodes(rows))
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.audit import encode_results
-from raftlock.audit.analysis.key_history import key_lives
+from raftlock.audit.analysis.key_history import key_lifetimes
 from raftlock.audit.analysis.report import Tally
 from raftlock.cli.audit.history import in_words
 from raftlock_wire import requests as r
@@ -76,7 +76,7 @@ def test_the_history_of_a_mutex_tells_who_waited_behind_whom(log):
         write(Delete(b"job/1")),
     )
 
-    lives = list(key_lives("job", rows))
+    lives = list(key_lifetimes("job", rows))
 
     assert [
         (life.key, life.end, life.first_in_line, bool(life.waited_until)) for life in lives
@@ -95,7 +95,7 @@ def test_a_key_whose_records_are_missing_is_not_made_up(log):
         log, write(Put(b"k")), write(Put(b"k")), write(Delete(b"k")), write(Put(b"k"))
     )
 
-    lives = list(key_lives("k", [changed, again]))
+    lives = list(key_lifetimes("k", [changed, again]))
 
     assert [(life.create_revision, bool(life.since), life.end) for life in lives] == [
         (created["revision"], False, "unknown"),

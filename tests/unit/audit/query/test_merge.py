@@ -41,7 +41,7 @@ def running(folder: Path) -> Directory:
         for i, recorded in enumerate(records())
     ]
     log.append(entries)
-    log.show()
+    log.publish_pending()
     return Directory(folder)
 
 

@@ -62,7 +62,7 @@ def bounds(draw: st.DrawFn) -> Bounds:
         size=draw(st.integers(1, 4_000)),
         scan_size=draw(st.integers(1, 6_000)),
         files=draw(st.integers(1, 8)),
-        goes_on=lambda: rng.random() < patience,
+        should_continue=lambda: rng.random() < patience,
     )
 
 
@@ -108,7 +108,7 @@ def one_segment(folder: Path, *, block_size: int) -> Directory:
     log = AuditLog(OsDisk(folder), cluster_id=CLUSTER, rule=rule, keep=None)
     log.recover(snapshot_index=0, state=None)
     log.append(records())
-    log.show()
+    log.publish_pending()
     return Directory(folder)
 
 

@@ -48,7 +48,7 @@ def test_how_a_node_gets_its_log_changes_nothing(cuts: list[int], shows: bool) -
     for first, last in pairwise(edges):
         log.append(records()[first:last])
         if shows:
-            log.show()
+            log.publish_pending()
 
     assert finished_files(disk) == twin_files()
 
@@ -82,7 +82,7 @@ def _run(disk: SimDisk, log_length: int, steps: list[tuple[int, bool]], crashes:
                 size, checkpoint = todo.pop() if todo else (log_length, False)
                 position = min(log_length, max(position, log.last_index) + size)
                 log.append(records()[snapshot_index:position])
-                log.show()
+                log.publish_pending()
                 if checkpoint and log.last_index == position:
                     # The snapshot is durable only when the state is there.
                     state = log.checkpoint()
@@ -121,7 +121,7 @@ def test_a_torn_end_of_the_segment_under_way_is_made_again() -> None:
     open_file = next(name for name in disk.list() if name.endswith(".open"))
     synced = disk.size(open_file)
     log.append(records()[31:36])
-    log.show()
+    log.publish_pending()
 
     for size in range(synced - 20, disk.size(open_file)):
         torn = disk.clone()
@@ -147,7 +147,7 @@ def test_a_start_hides_nothing_until_something_is_recorded(snapshot: bool) -> No
     log.append(records()[:31])
     state = log.checkpoint() if snapshot else None
     log.append(records()[31:45])
-    log.show()
+    log.publish_pending()
 
     alone = audit_on(disk, snapshot_index=31 if snapshot else 0, state=state)
     shown = report_of(disk)

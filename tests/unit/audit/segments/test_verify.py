@@ -154,7 +154,7 @@ def under_way(length: int, *, shown: int = 0) -> SimDisk:
     disk = sim_disk()
     log = audit_on(disk)
     log.append(records()[: shown or length])
-    log.show()
+    log.publish_pending()
     log.append(records()[shown or length : length])
     # Synced: what is at rest can rot.
     log.checkpoint()
@@ -240,7 +240,7 @@ def test_a_node_that_is_killed_leaves_no_damage() -> None:
     log.append(records()[:state_at])
     state = log.checkpoint()
     log.append(records()[state_at:36])
-    log.show()
+    log.publish_pending()
     for calls in range(60):
         disk = first.clone()
         disk.crash_after(calls)
@@ -248,7 +248,7 @@ def test_a_node_that_is_killed_leaves_no_damage() -> None:
             again = audit_on(disk, snapshot_index=state_at, state=state)
             for index in range(state_at, 45):
                 again.append(records()[index : index + 1])
-                again.show()
+                again.publish_pending()
         except CrashPoint:
             disk.end_process()
             found += problems(report_of(disk))
@@ -271,7 +271,7 @@ def test_what_a_snapshot_skipped_is_said_before_its_gap_is_noted() -> None:
     log = audit_on(disk)
 
     log.install(snapshot_index=36, state=other.checkpoint())
-    log.show()
+    log.publish_pending()
 
     assert said(report_of(disk)) == ([], (21, 34), 36)
     assert report_of(disk).gaps == [(1, 20, "snapshot")]

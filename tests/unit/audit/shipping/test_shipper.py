@@ -75,7 +75,7 @@ def test_a_second_pass_finds_nothing_to_do(tmp_path: Path, tier: MemoryTier) -> 
     again = [shipper.run_once(), Shipper(directory, tier).run_once()]
 
     assert before[0] == len(files_of_days())
-    assert again == [PassResult(there=len(files_of_days()))] * 2
+    assert again == [PassResult(already_shipped=len(files_of_days()))] * 2
     assert contents(tier) == before[2]
     assert shipper.lag() == Lag()
 
@@ -333,7 +333,7 @@ def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
     (tmp_path / "away").rename(mount)
 
     assert there == len(shipped(tier.list(RECORDS)))
-    assert shipper.run_once().there == there
+    assert shipper.run_once().already_shipped == there
     assert verify_archive(tier).objects == len(files)
 
 
@@ -379,7 +379,7 @@ def test_segments_from_before_the_stores_first_closed_day_are_not_shipped(
 
     found = Shipper(whole := node(tmp_path / "whole"), tier).run_once()
 
-    assert (found.shipped, found.older, found.there) == ([], 2, len(late))
+    assert (found.shipped, found.older, found.already_shipped) == ([], 2, len(late))
     assert Shipper(whole, tier).lag() == Lag()
     assert verify_archive(tier).problems == []
 

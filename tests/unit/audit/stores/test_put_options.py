@@ -6,7 +6,7 @@ import pytest
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
-from raftlock.audit.shipping.worker import Order, decode_order
+from raftlock.audit.shipping.worker import WorkerConfig, decode_config
 from raftlock.audit.stores.ages import BadAge, Retention, parse_ages
 from raftlock.audit.stores.put_options import (
     DEFAULT,
@@ -115,9 +115,9 @@ def test_the_configuration_allows_what_a_bucket_takes() -> None:
 
 def test_an_order_survives_the_command_line() -> None:
     """As it was given, options included."""
-    order = Order("d", "s3://b/x", put=PutOptions("aws:kms", "k", "GLACIER_IR", 1, 2))
+    order = WorkerConfig("d", "s3://b/x", put=PutOptions("aws:kms", "k", "GLACIER_IR", 1, 2))
 
-    assert decode_order(order.encode()) == order
+    assert decode_config(order.encode()) == order
 
 
 def test_bytes_go_at_the_rate_and_idle_time_is_not_made_up_for() -> None:

@@ -209,7 +209,7 @@ def stopped(tmp_path: Path) -> Path:
     disk = sim_disk()
     log = audit_on(disk)
     log.append(records()[:36])
-    log.show()
+    log.publish_pending()
     source = SimSource(disk)
     node(tmp_path / "data" / "audit", {name: source.read(name) for name in source.list()})
     return tmp_path / "data"
@@ -242,7 +242,7 @@ def test_a_hole_in_the_first_segment_is_one_too(stopped: Path) -> None:
     disk = sim_disk()
     log = audit_on(disk)
     log.append(records()[:15])
-    log.show()
+    log.publish_pending()
     source = SimSource(disk)
     for file in (stopped / "audit").iterdir():
         file.unlink()

@@ -54,7 +54,7 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
         log.entry(*groups)
         entry = Entry(Index(index), Term(1), EntryKind.BATCH, 0, index, pack(groups))
         audit.append([Recorded(entry, encode_results(log.last), 1, log.table.version)])
-    audit.show()
+    audit.publish_pending()
     audit.close()
     return folder
 

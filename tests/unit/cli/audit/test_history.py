@@ -315,7 +315,7 @@ def test_all_timers_are_on_the_disk_only(data: Path) -> None:
 
 def _hold_with(*events: dict[str, Any]) -> Holding:
     rows = [{"operation": "acquire", "owner": "w", "ttl_ms": 5_000}, *events]
-    [hold] = LockHistory().tell(
+    [hold] = LockHistory().episodes(
         {"status": "OK", "time": AT.format(1), "token": 9, **row} for row in rows
     )
     assert isinstance(hold, Holding)
@@ -490,7 +490,7 @@ def test_words() -> None:
         forcings=[Force(time=AT.format(3.5), by="root", address="a:1", reason="drain", when="now")],
     )  # fmt: skip
     offered = Holding(
-        token=10, owner="v", offered=AT.format(4), taken_up=False, until=AT.format(6), end="not_taken_up",
+        token=10, owner="v", offered=AT.format(4), accepted=False, until=AT.format(6), end="not_taken_up",
     )  # fmt: skip
     waited = Waiting(
         owner="u", session=1, slot=0, n=1, since=AT.format(2), until=AT.format(3), end="timed_out"
@@ -508,14 +508,14 @@ def test_words() -> None:
     ]
     unfinished = (
         Waiting(owner="u", session=1, slot=0, n=1),
-        Holding(token=10, owner="v", taken_up=False),
+        Holding(token=10, owner="v", accepted=False),
     )
     assert [in_words(episode).removeprefix("earlier").lstrip() for episode in unfinished] == [
         "u is still waiting",
         "v was offered the lock and may be using it; token 10",
     ]
     assert to_json(offered)["what"] == "offered"
-    assert "in use" not in in_words(Holding(token=10, taken_up=False, end="cancelled"))
+    assert "in use" not in in_words(Holding(token=10, accepted=False, end="cancelled"))
     assert [duration(ms) for ms in (0.5, 90_000, 600_000, 7_200_000, 864_000_000)] == [
         "0.5 ms", "90 s", "10 min", "2 h", "10 days",
     ]  # fmt: skip

@@ -114,7 +114,7 @@ def test_an_answer_is_encoded_as_any_other() -> None:
     disk = sim_disk()
     log = audit_on(disk)
     log.append(records())
-    log.show()
+    log.publish_pending()
     read = RecordsRunner(disk).run(RecordsJob(from_fields(asks(7)), 300))
     answer = answered(read)
 

@@ -57,7 +57,7 @@ class Node:
 
     def apply(self, index):
         self.log.append(records()[:index])
-        self.log.show()
+        self.log.publish_pending()
         return self
 
     def install(self, leader):
@@ -80,7 +80,7 @@ class Node:
         return set(self.filler.needs.peers)
 
     def readable(self):
-        self.log.show()
+        self.log.publish_pending()
         assert verify(self.files).damages == []
         return [record.entry for record in Follower(self.files).poll()]
 
