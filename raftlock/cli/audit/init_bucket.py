@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from raftlock.audit.stores.ages import DAYS_MAX, DEFAULT_MOVES, BadAge, parse_ages
-from raftlock.cli.audit.errors import exit_on_error
-from raftlock.cli.audit.sources.store import need_extra, parse_bucket, tier_options
+from raftlock.cli.audit.errors import exit_on_error, need_extra
+from raftlock.cli.audit.sources.store import parse_bucket, tier_options
 from raftlock.cli.output import EXIT_USAGE, emit, fail
 from raftlock.cli.params import Integer, UserPath, json_option
 from raftlock.cli.server_flags import read_config

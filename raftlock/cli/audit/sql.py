@@ -13,12 +13,11 @@ from typing import Any
 import click
 
 from raftlock.audit.query.filter import RowFilter
-from raftlock.cli.audit.errors import exit_on_error
+from raftlock.cli.audit.errors import exit_on_error, need_extra
 from raftlock.cli.audit.output.coverage import cost_text, reading, warn_missing
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
 from raftlock.cli.audit.output.formats import format_options
 from raftlock.cli.audit.sources.options import only_shard, open_logs, source_options
-from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock.cli.times import span, times_options
 

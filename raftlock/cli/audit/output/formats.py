@@ -13,8 +13,8 @@ import click
 from raftlock.audit.query.rows import Row
 from raftlock.audit.shards import COLUMNS
 from raftlock.audit.stores.whole_file import whole_file
+from raftlock.cli.audit.errors import need_extra
 from raftlock.cli.audit.output.escaping import CsvFields, csv_field, json_text, without_empty
-from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
 from raftlock_wire.status import Status
 

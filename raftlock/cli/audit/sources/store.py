@@ -5,7 +5,6 @@ boto3 and pyarrow are imported lazily, so that other commands work without them.
 
 from collections.abc import Callable
 from functools import wraps
-from importlib.util import find_spec
 from typing import Any
 
 import click
@@ -24,7 +23,7 @@ from raftlock.audit.stores.store import (
     Place,
     parse_place,
 )
-from raftlock.cli.audit.errors import exit_on_error
+from raftlock.cli.audit.errors import exit_on_error, need_extra
 from raftlock.cli.output import EXIT_USAGE, fail
 from raftlock.cli.params import Integer
 
@@ -105,12 +104,6 @@ def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
             help=f"{text} One of {', '.join(choices)}." if choices else text,
         )(wrapped)
     return wrapped
-
-
-def need_extra() -> None:
-    """Exit with installation advice unless boto3 and pyarrow are available."""
-    if find_spec("boto3") is None or find_spec("pyarrow") is None:
-        fail("this command needs boto3 and pyarrow: pip install 'raftlock[audit]'")
 
 
 def check_tier(url: str) -> None:

@@ -52,7 +52,7 @@ def server(config_file: Path | None, **flags: Any) -> None:
     config = read_config(config_file, flags)
     check_start(config)
     # Imported here, so that the other commands work in a client-only installation.
-    from raftlock.cli.audit.sources.store import need_extra
+    from raftlock.cli.audit.errors import need_extra
     from raftlock.server.main import log_end, serve
     from raftlock.storage import StorageError
 
