@@ -30,7 +30,7 @@ def test_names_are_listed_in_order(disk: Disk) -> None:
     assert disk.list() == ["identity", "vote-a", "wal-10", "wal-2"]
 
 
-def test_what_is_written_is_read(disk: Disk) -> None:
+def test_written_bytes_are_read_back(disk: Disk) -> None:
     """A write lands at its offset and changes nothing beside it."""
     disk.create("f")
     disk.pwrite("f", 0, b"0123456789")
@@ -40,7 +40,7 @@ def test_what_is_written_is_read(disk: Disk) -> None:
     assert content(disk, "f") == b"012abc6789"
 
 
-def test_a_write_behind_the_end_leaves_zeros(disk: Disk) -> None:
+def test_write_past_the_end_pads_with_zeros(disk: Disk) -> None:
     """The gap reads as zeros."""
     disk.create("f")
     disk.pwrite("f", 0, b"ab")
@@ -81,7 +81,7 @@ def test_a_file_is_made_shorter(disk: Disk) -> None:
     assert content(disk, "f") == b"012\0\0ab"
 
 
-def test_create_empties_what_is_there(disk: Disk) -> None:
+def test_create_empties_an_existing_file(disk: Disk) -> None:
     """A file that is made again begins empty."""
     disk.create("f")
     disk.pwrite("f", 0, b"old")
@@ -91,7 +91,7 @@ def test_create_empties_what_is_there(disk: Disk) -> None:
     assert (content(disk, "f"), disk.list()) == (b"", ["f"])
 
 
-def test_a_rename_takes_the_other_file_s_place(disk: Disk) -> None:
+def test_rename_replaces_the_target(disk: Disk) -> None:
     """The target has the source's content, to read and to write, and the source is gone."""
     disk.create("old")
     disk.pwrite("old", 0, b"old content")
@@ -149,7 +149,7 @@ def test_a_missing_file_is_an_error(disk: Disk, call: object) -> None:
     assert disk.list() == []
 
 
-def test_syncs_change_nothing_that_is_seen(disk: Disk) -> None:
+def test_sync_does_not_change_visible_content(disk: Disk) -> None:
     """A reader sees the same before and after fdatasync and fsync_dir."""
     disk.create("f")
     disk.pwrite("f", 0, b"abc")
@@ -173,7 +173,7 @@ def test_one_process_has_the_lock(opened: Opened) -> None:
     third.lock()
 
 
-def test_the_lock_is_no_file_of_the_node(disk: Disk) -> None:
+def test_lock_file_is_not_listed(disk: Disk) -> None:
     """A locked directory lists nothing."""
     disk.lock()
 
@@ -190,6 +190,6 @@ def test_another_process_sees_what_was_written(opened: Opened) -> None:
     assert (other.list(), content(other, "f")) == (["f"], b"abc")
 
 
-def test_there_is_room(disk: Disk) -> None:
+def test_free_space_is_positive(disk: Disk) -> None:
     """free_bytes is a count of bytes."""
     assert disk.free_bytes() > 0

@@ -34,7 +34,7 @@ def segments(run: Run) -> list[str]:
     return [name[-7:-4] for name in run.disk.list() if name.endswith(".log")]
 
 
-def test_what_was_written_comes_back(run: Run) -> None:
+def test_written_state_is_recovered(run: Run) -> None:
     """Identity, term, vote and entries are the same after a start, and after one more."""
     run.append(10, 2_000, 0)
     run.append(7)
@@ -50,7 +50,7 @@ def test_a_new_directory_holds_nothing(opened: Opened) -> None:
     assert run.open() == run.twin.recovered()
 
 
-def test_the_log_goes_on_after_a_start(run: Run) -> None:
+def test_log_can_be_appended_to_after_restart(run: Run) -> None:
     """Records written after a start follow those from before it."""
     run.append(100)
     run.open()
@@ -163,7 +163,7 @@ def test_a_snapshot_gives_back_its_chunks(run: Run) -> None:
     assert list(run.store.snapshot_chunks(meta)) == chunks
 
 
-def test_a_snapshot_given_up_leaves_nothing(run: Run) -> None:
+def test_aborted_snapshot_leaves_no_files(run: Run) -> None:
     """abort removes the temporary file."""
     run.append(1)
     before = run.disk.list()
@@ -177,7 +177,7 @@ def test_a_snapshot_given_up_leaves_nothing(run: Run) -> None:
     assert run.disk.list() == before
 
 
-def test_a_newer_snapshot_takes_the_older_one_s_place(run: Run) -> None:
+def test_newer_snapshot_replaces_the_older_one(run: Run) -> None:
     """Compaction removes the older file, and reading it says that it is gone."""
     run.append(1, 1, 1)
     run.save_snapshot(1, 10)
@@ -217,7 +217,7 @@ def test_an_installed_snapshot_drops_a_log_that_does_not(run: Run, index: int, t
     assert (after, run.open()) == ([], run.twin.recovered())
 
 
-def test_a_snapshot_that_is_not_what_its_name_says_is_refused(run: Run) -> None:
+def test_snapshot_that_mismatches_its_name_is_refused(run: Run) -> None:
     """A part differs: nothing is installed, and the next attempt begins anew."""
     run.append(10)
     run.receive_snapshot(9, 500)
@@ -259,7 +259,7 @@ def test_an_unfinished_snapshot_is_refused(run: Run) -> None:
         run.store.install_snapshot(meta)
 
 
-def test_a_cluster_is_taken_once(run: Run) -> None:
+def test_cluster_is_set_only_once(run: Run) -> None:
     """The same cluster again is fine, and another one is refused."""
     cluster_id = run.twin.cluster_id
     assert cluster_id is not None
@@ -293,7 +293,7 @@ def test_a_directory_that_is_not_formatted_is_refused(opened: Opened) -> None:
         Store.open(opened.disk, node_id=NODE, config=CONFIG)
 
 
-def test_a_directory_of_other_things_is_refused(opened: Opened) -> None:
+def test_directory_with_unrelated_files_is_refused(opened: Opened) -> None:
     """A file that is not a node's keeps it from being formatted, and is named."""
     opened.disk.create("thesis.tex")
 

@@ -165,7 +165,7 @@ def was_at(moment: Moment, data: Path) -> bool:
 
 
 @pytest.mark.parametrize("block", BLOCKS, ids=lambda b: f"{b.document}:{b.line}")
-def test_a_block_does_what_it_says(
+def test_code_block_runs_and_prints_the_documented_output(
     block: Block, used_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A block of an example stands in the example; any other runs without an error and prints what is shown."""

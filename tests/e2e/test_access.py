@@ -70,7 +70,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
 
 
 @pytest.mark.smoke
-async def test_a_key_opens_its_locks_and_no_others(guarded: Guarded) -> None:
+async def test_key_grants_access_only_to_its_own_locks(guarded: Guarded) -> None:
     """Through each node; the holder is shown by the name of its key, and only who may can end its lock."""
     for endpoint in guarded.cluster.endpoints:
         async with (
@@ -111,7 +111,7 @@ def test_an_unknown_key_is_named(guarded: Guarded) -> None:
         client.get("billing/1")
 
 
-def test_commands_show_a_key(guarded: Guarded, tmp_path: Path) -> None:
+def test_commands_send_the_access_key(guarded: Guarded, tmp_path: Path) -> None:
     """By a file or a variable; what tells of no lock needs none."""
     where = ("--endpoints", ",".join(guarded.cluster.endpoints))
     file = tmp_path / "key"
@@ -139,7 +139,7 @@ def test_commands_show_a_key(guarded: Guarded, tmp_path: Path) -> None:
     assert (missing.returncode, "/no/such: No such file" in missing.stderr) == (2, True)
 
 
-def test_http_takes_the_key_as_a_bearer_s_token(guarded: Guarded) -> None:
+def test_http_accepts_the_key_as_a_bearer_token(guarded: Guarded) -> None:
     """401 says that a key is missing or not known, 403 that it is for something else."""
 
     def get(name: str, key: str | None) -> tuple[int, str]:
@@ -198,7 +198,7 @@ def test_http_hides_a_lock_from_a_client_that_may_not_read_it(guarded: Guarded) 
 
 
 @pytest.mark.slow
-def test_a_key_that_is_taken_out_is_no_good_any_more(guarded: Guarded) -> None:
+def test_removed_key_is_rejected(guarded: Guarded) -> None:
     """Without a restart, also on connections that are open: its locks are lost by their deadlines."""
     with Client(
         guarded.cluster.endpoints, access_key=guarded.keys["billing"], request_timeout=1

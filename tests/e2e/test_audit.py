@@ -119,7 +119,7 @@ async def test_three_nodes_write_the_same_bytes(cluster: Cluster) -> None:
 
 
 @pytest.mark.smoke
-async def test_tail_tells_what_happened_while_the_node_runs(cluster: Cluster) -> None:
+async def test_tail_shows_records_while_the_node_runs(cluster: Cluster) -> None:
     """Every node's disk tells of a lock within about a second: who got it, and that it was released."""
     async with (
         AsyncClient(cluster.endpoints, owner="me") as client,

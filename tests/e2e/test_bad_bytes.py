@@ -18,7 +18,7 @@ from tests.e2e.strangers import SERVED, last_words, rss, send_frame, serves
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bad_bytes")]
 
 
-def test_random_bytes_end_their_connection_alone(steady: Cluster) -> None:
+def test_random_bytes_close_only_their_connection(steady: Cluster) -> None:
     """Garbage on 40 connections, framed and not: each is closed with a word, and the node serves on."""
     rng = random.Random(7)
     codes = set()
@@ -104,7 +104,7 @@ def test_a_slow_hello_is_cut_off(steady: Cluster) -> None:
     assert words == ("hello", f"no hello within {limits.HELLO_TIMEOUT_MS} ms")
 
 
-def test_an_unknown_version_is_told_the_known_one(steady: Cluster) -> None:
+def test_unknown_protocol_version_gets_the_supported_one(steady: Cluster) -> None:
     """A client that speaks only later versions learns which this node speaks."""
     with (
         grows(

@@ -46,7 +46,7 @@ def http(root: str, method: str, path: str, data: bytes | None) -> tuple[int, st
         ("POST", "/api/v1/locks/acquire", b"x" * 300_000, 413, "too-large"),
     ],
 )
-def test_a_wrong_http_request_is_a_problem(
+def test_invalid_http_request_gets_a_problem_response(
     steady: Cluster, method: str, path: str, data: bytes | None, status: int, kind: str
 ) -> None:
     """Problem details with the request's id, counted by route and code."""
@@ -65,7 +65,7 @@ def http_endpoint(cluster: Cluster, node_id: int) -> str:
     return cluster.http(node_id).removeprefix("http://")
 
 
-def test_what_is_no_http_is_refused(steady: Cluster) -> None:
+def test_non_http_bytes_are_refused(steady: Cluster) -> None:
     """A client of the protocol on the wrong port gets an HTTP 400 and the end of its connection."""
     with (
         grows(steady.http(1), 'raftlock_http_connections_refused_total{reason="bad_http"}'),

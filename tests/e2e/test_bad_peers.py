@@ -72,7 +72,7 @@ def test_a_stranger_on_the_peer_port_is_cut_off(steady: Cluster, data: bytes, se
         ),
     ],
 )
-def test_a_caller_that_is_no_member_is_told_why(
+def test_non_member_peer_is_refused_with_a_reason(
     steady: Cluster, change: dict[str, Any], why: str, series: str
 ) -> None:
     """A node that is not listed with its incarnation, is of another version or cluster, or wants another node."""

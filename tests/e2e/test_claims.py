@@ -51,7 +51,7 @@ def until_queued(client, name):
         time.sleep(0.01)
 
 
-def test_the_youngest_of_three_processes_in_a_cycle_is_told(empty):
+def test_youngest_of_three_deadlocked_processes_gets_the_error(empty):
     seats = [("ann", "x", "y"), ("bob", "y", "z"), ("cy", "z", "x")]
     diners = [python("-c", DINER, ",".join(empty.endpoints), *seat) for seat in seats]
     assert [diner.stdout.readline() for diner in diners] == ["holding\n"] * 3
@@ -69,7 +69,7 @@ def test_the_youngest_of_three_processes_in_a_cycle_is_told(empty):
     ]
 
 
-def test_the_lock_command_takes_every_name_in_the_way_asked(empty):
+def test_lock_command_acquires_each_name_in_the_requested_mode(empty):
     job = lock(empty, "a --and b --limit 5 --weight 3", "echo $RAFTLOCK_RESOURCE; read go")
     assert job.stdout.readline() == "a\n"
     with Client(empty.endpoints) as client:

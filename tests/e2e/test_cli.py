@@ -170,7 +170,7 @@ def test_a_lock_that_is_taken_away_ends_the_command(raftlock: CommandLine) -> No
 
 
 @pytest.mark.smoke
-def test_the_life_of_a_token(raftlock: CommandLine) -> None:
+def test_acquire_check_renew_get_list_and_release_by_token(raftlock: CommandLine) -> None:
     """acquire, check, renew, get, list, release: each by name and token, each with its exit code and one object."""
     code, acquired = raftlock.json(
         "acquire", "a:1", "--ttl", "5m", "--owner", "me", "--metadata", "job=a=b"
@@ -251,7 +251,7 @@ def test_list_watch_goes_on_and_ends_with_ctrl_c(raftlock: CommandLine) -> None:
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="this system has no /dev/full")
-def test_a_token_that_cannot_be_written_is_given_back(raftlock: CommandLine) -> None:
+def test_lock_is_released_if_its_token_cannot_be_printed(raftlock: CommandLine) -> None:
     """Nobody has it: the lock is free again, and the exit code is 1."""
     with Path("/dev/full").open("w") as full:
         command = [sys.executable, "-m", "raftlock.cli.main", "acquire", "r", "--ttl", "5m"]
@@ -267,7 +267,7 @@ def test_a_token_that_cannot_be_written_is_given_back(raftlock: CommandLine) -> 
     assert (after[0], after[2]) == (3, "raftlock: 'r' is not held\n")
 
 
-def test_times_have_their_unit_for_people(raftlock: CommandLine) -> None:
+def test_text_output_shows_durations_with_units(raftlock: CommandLine) -> None:
     """`get` as `list`; programs get numbers."""
     raftlock("acquire", "r", "--ttl", "60s")
     fields = raftlock("get", "r")[1].split("\n\n")[0]
@@ -279,7 +279,7 @@ def test_times_have_their_unit_for_people(raftlock: CommandLine) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="pipes of another kind")
-def test_a_reader_that_goes_away_ends_it_without_a_word(raftlock: CommandLine) -> None:
+def test_closed_output_pipe_exits_silently(raftlock: CommandLine) -> None:
     """`list --watch | head -1` ends with 141, even if no lock changes."""
     process = raftlock.start("list", "--watch", "--json")
     assert process.stdout is not None

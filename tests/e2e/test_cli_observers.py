@@ -115,7 +115,7 @@ def test_list_watch_reads_only_when_a_lock_changes(client, raftlock, monkeypatch
     assert (printed[0]["locks"], printed[-1]["locks"][0]["resource"]) == ([], "seen")
 
 
-def test_get_and_list_show_everyone_in_the_way(client, raftlock):
+def test_get_and_list_show_all_holders_and_waiters(client, raftlock):
     forced = client.acquire("gpus", owner="old")
     client.force_release("gpus", forced.token, reason=NASTY, now=True)
     free = raftlock("get", "gpus")

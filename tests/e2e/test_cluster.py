@@ -87,7 +87,7 @@ async def test_a_cancelled_acquire_leaves_nothing(empty: Cluster) -> None:
 
 
 @pytest.mark.smoke
-async def test_a_dead_holder_passes_on(empty: Cluster) -> None:
+async def test_lock_of_a_dead_holder_passes_to_the_waiter(empty: Cluster) -> None:
     """A lock whose holder stopped renewing goes to the waiter, not before its ttl has passed."""
     async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
         began = time.monotonic()
@@ -238,7 +238,7 @@ async def test_the_body_is_cancelled_when_the_lock_is_taken_away(empty: Cluster)
             await body()
 
 
-async def test_locks_live_with_their_session(empty: Cluster) -> None:
+async def test_session_bound_locks_end_with_their_session(empty: Cluster) -> None:
     """A client that closes takes the locks of its session along, and leaves those with a lease that it does not renew."""
     async with AsyncClient(empty.endpoints) as watcher:
         async with AsyncClient(empty.endpoints) as client:

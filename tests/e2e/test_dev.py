@@ -103,7 +103,7 @@ def test_a_set_has_formed_when_it_is_ready_and_a_killed_shard_comes_back(tmp_pat
     assert "shard 1 node 1 leads" in leads
 
 
-def test_a_closed_terminal_ends_all_in_order(tmp_path: Path) -> None:
+def test_closed_terminal_stops_all_nodes_cleanly(tmp_path: Path) -> None:
     """SIGHUP is as Ctrl-C: the node closes its log, and is not killed."""
     with dev(tmp_path, base_port()) as process:
         lines_until(process, "cluster ready")
@@ -114,7 +114,7 @@ def test_a_closed_terminal_ends_all_in_order(tmp_path: Path) -> None:
     assert (code, '"event": "stopped"' in (tmp_path / "node-1.log").read_text()) == (0, True)
 
 
-def test_it_ends_when_nobody_can_be_told_of_a_lost_node(tmp_path: Path) -> None:
+def test_dev_exits_with_141_when_its_output_pipe_is_closed(tmp_path: Path) -> None:
     """Whoever read its output went away: 141, and not a cluster that runs on without the node."""
     with dev(tmp_path, base_port()) as process:
         leads, *_ = lines_until(process, "cluster ready")

@@ -78,7 +78,7 @@ def test_another_nodes_directory_is_refused(cluster: Cluster) -> None:
     assert ended == Ended(1, f"raftlock: data_dir {folder}: {why}\n")
 
 
-def test_a_directory_of_other_things_is_left_alone(tmp_path: Path) -> None:
+def test_directory_with_unrelated_files_is_left_untouched(tmp_path: Path) -> None:
     """A directory that holds something else is neither formatted nor touched."""
     (tmp_path / "thesis.tex").write_text("years of work")
     ended = run_to_the_end(server_command(tmp_path))
@@ -88,7 +88,7 @@ def test_a_directory_of_other_things_is_left_alone(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.tex"]
 
 
-def test_a_file_is_no_directory(tmp_path: Path) -> None:
+def test_data_dir_that_is_a_file_is_refused(tmp_path: Path) -> None:
     """A data_dir that cannot be one is named."""
     (tmp_path / "file").write_text("")
     ended = run_to_the_end(server_command(tmp_path / "file" / "data"))
@@ -96,7 +96,9 @@ def test_a_file_is_no_directory(tmp_path: Path) -> None:
     assert ended == Ended(1, f"raftlock: data_dir {tmp_path}/file/data: Not a directory\n")
 
 
-def test_a_copy_of_a_running_nodes_directory_is_told_of(cluster: Cluster, tmp_path: Path) -> None:
+def test_copy_of_a_running_node_is_reported_as_a_duplicate(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     """As when a machine is cloned: the two cut each other off, and each of the others says so."""
     leader = asyncio.run(cluster.leader())
     other = next(i for i in cluster.ids if i != leader)
@@ -224,7 +226,7 @@ async def listens(http: str) -> bool:
 
 
 @pytest.mark.slow
-async def test_a_wall_clock_set_back_takes_nothing_away(cluster: Cluster, tmp_path: Path) -> None:
+async def test_wall_clock_set_back_expires_no_lock(cluster: Cluster, tmp_path: Path) -> None:
     """The wall clock of all nodes goes back an hour: tokens still grow, and no lease ends early."""
     library = fault_library(tmp_path.parent)
     offset = tmp_path / "offset"
@@ -352,7 +354,7 @@ async def test_a_minority_grants_nothing(cluster: Cluster) -> None:
     assert answers <= {Status.NO_QUORUM, Status.UNKNOWN}
 
 
-def test_a_node_out_of_descriptors_says_so_and_serves_on(tmp_path: Path) -> None:
+def test_node_out_of_descriptors_warns_and_keeps_serving(tmp_path: Path) -> None:
     """A node that may open few files takes as many clients as it can, and tells the next one why not."""
     ports = free_ports(3)
     limited = ["sh", "-c", 'ulimit -n 600; exec "$@"', "sh"]
@@ -414,7 +416,7 @@ def test_a_node_without_a_cluster_turns_clients_away(tmp_path: Path) -> None:
     [([], [signal.SIGHUP]), (["nohup"], [signal.SIGHUP, signal.SIGTERM])],
     ids=["plain", "nohup"],
 )
-def test_a_closed_terminal_stops_a_node_in_order(
+def test_closed_terminal_stops_a_node_cleanly(
     tmp_path: Path, before: list[str], signals: list[signal.Signals]
 ) -> None:
     """It hands over and closes its log, as at SIGTERM; under `nohup` it goes on."""

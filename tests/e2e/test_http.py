@@ -146,7 +146,7 @@ async def test_a_renewal_lengthens_the_ttl_and_never_shortens_it(caller: Caller)
     assert (shown["ttl"], shown["expiresInMs"] > 800_000) == (900, True)
 
 
-async def test_a_lock_is_ended_for_its_holder(first_caller: Caller) -> None:
+async def test_force_release_by_token_or_name_is_audited(first_caller: Caller) -> None:
     """Only under the token where one is named, else for whoever holds it; at its expiry, or at once; the audit keeps why."""
     caller = first_caller
     name = ACQUIRE["resourceId"]
@@ -194,7 +194,7 @@ async def test_a_waiting_caller_gets_the_lock_when_it_is_free(caller: Caller) ->
     )
 
 
-async def test_a_wait_ends_without_a_trace(caller: Caller) -> None:
+async def test_timed_out_wait_leaves_no_waiter(caller: Caller) -> None:
     """A wait that passes is a 409 `timeout`, and the queue is empty by then."""
     await caller.acquired(1)
     code, problem = await caller.post(2, "acquire", {**ACQUIRE, "blocking": True, "timeout": 0.2})
@@ -343,7 +343,7 @@ async def test_metrics_and_health_of_leader_and_follower(first_caller: Caller) -
     assert [(await caller.get(i, "/healthz"))[0] for i in caller.cluster.ids] == [200, 200, 200]
 
 
-async def test_without_a_majority_nothing_is_said_to_have_failed(first_caller: Caller) -> None:
+async def test_no_definite_failure_is_reported_without_a_quorum(first_caller: Caller) -> None:
     """A node alone is alive and not ready; an acquire is 503 and says whether it may yet take effect."""
     caller = first_caller
     cluster = caller.cluster
@@ -394,7 +394,7 @@ async def test_a_node_without_a_cluster_lives_and_is_not_ready(tmp_path: Path) -
         cluster.stop_all()
 
 
-async def test_bad_input_is_told_what_is_wrong(caller: Caller) -> None:
+async def test_invalid_input_gets_a_specific_error(caller: Caller) -> None:
     """Each wrong request gets the problem of its kind, as problem details."""
     url = f"{caller.cluster.http(1)}/api/v1/locks/acquire"
     sent = [

@@ -27,7 +27,7 @@ RUN_S_MAX = 200
 DOCUMENTS = [
     str(page.relative_to(ROOT))
     for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
-    # The block of security.md needs its reader's certificates; test_it_speaks_tls connects likewise.
+    # The block of security.md needs its reader's certificates; test_javascript_client_supports_tls connects likewise.
     if "\n```js\n" in page.read_text() and page.name != "security.md"
 ]
 
@@ -114,7 +114,7 @@ def replace_with_an_empty_cluster(shards: ShardSet, number: int) -> None:
         client.shard(number).shorten_recovery_wait(0, reason="test")
 
 
-def test_it_routes_between_real_shards(installed: Path, tmp_path: Path) -> None:
+def test_javascript_client_routes_between_real_shards(installed: Path, tmp_path: Path) -> None:
     """The script asks for each fault on a line of its output, and waits until it has happened."""
     shards = ShardSet(tmp_path)
     steps = {
@@ -144,7 +144,7 @@ def test_it_routes_between_real_shards(installed: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)
-def test_what_the_documents_show_runs(document: str, installed: Path, empty: Cluster) -> None:
+def test_documented_javascript_examples_run(document: str, installed: Path, empty: Cluster) -> None:
     """Each `js` block of a document takes its lock on a real cluster, and gives it back."""
     blocks = re.findall(r"^```js\n(.*?)^```$", (ROOT / document).read_text(), re.S | re.M)
     (installed / "elsewhere.mjs").write_text("globalThis.fetch = async () => {};\n")
@@ -164,7 +164,7 @@ def test_what_the_documents_show_runs(document: str, installed: Path, empty: Clu
 
 
 @pytest.mark.smoke
-def test_it_speaks_tls(installed: Path, tmp_path: Path) -> None:
+def test_javascript_client_supports_tls(installed: Path, tmp_path: Path) -> None:
     """Locks and watches use mTLS with intermediate CAs, from options or from the command line's variables."""
     secured = Secured(tmp_path)
     cert, key = secured.clients.sign("ann")

@@ -374,7 +374,7 @@ def test_a_majority_may_move_at_once(cluster: Cluster) -> None:
     assert leader in others
 
 
-def test_a_node_alone_says_where_it_is_after_others_were_added(tmp_path: Path) -> None:
+def test_single_node_can_update_its_address_after_learners_are_added(tmp_path: Path) -> None:
     """Begun at an address that others cannot call, it is moved when they do not catch up: then they do."""
     cluster = Cluster(tmp_path)
     cluster.ids = (1,)
@@ -397,7 +397,7 @@ def test_a_node_alone_says_where_it_is_after_others_were_added(tmp_path: Path) -
         cluster.stop_all()
 
 
-def test_what_would_leave_no_majority_is_refused(cluster: Cluster) -> None:
+def test_change_that_would_lose_the_quorum_is_refused(cluster: Cluster) -> None:
     """With one of three dead the other may not go; the dead one may."""
     leader = asyncio.run(cluster.leader())
     dead, alive = (i for i in (1, 2, 3) if i != leader)
@@ -461,7 +461,7 @@ def test_a_client_finds_members_that_it_was_not_told_of(cluster: Cluster) -> Non
     asyncio.run(run())
 
 
-def test_a_node_that_knows_nobody_any_more_is_called_back(cluster: Cluster) -> None:
+def test_node_whose_known_members_are_all_gone_rejoins(cluster: Cluster) -> None:
     """All that it knew are gone when it starts again: the members of now call it, and it answers where they say."""
 
     async def run() -> dict[int, str]:

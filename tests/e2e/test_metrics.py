@@ -71,7 +71,7 @@ def work(client: RawClient) -> tuple[int, list[tuple[Any, ...]]]:
 
 
 @pytest.mark.smoke
-def test_what_was_done_is_what_is_counted(cluster: Cluster) -> None:
+def test_metrics_match_the_operations_performed(cluster: Cluster) -> None:
     """Operations by kind and status, the table's size, batches, indexes, and the audit, on leader and followers."""
     leader = asyncio.run(cluster.leader())
     before = settled(cluster)
@@ -120,7 +120,7 @@ def test_what_was_done_is_what_is_counted(cluster: Cluster) -> None:
     assert set(connections) == {'{outcome="accepted"}'}
 
 
-def test_a_follower_counts_what_it_sends_on(cluster: Cluster) -> None:
+def test_follower_counts_forwarded_requests(cluster: Cluster) -> None:
     """Requests that came to a follower are counted there as sent on, and answered on the leader."""
     leader = asyncio.run(cluster.leader())
     follower = next(i for i in cluster.ids if i != leader)

@@ -98,7 +98,7 @@ def prometheus(cluster: Cluster, tmp_path: Path) -> Iterator[Prometheus]:
         process.wait()
 
 
-def test_prometheus_sees_what_is_done(cluster: Cluster, prometheus: Prometheus) -> None:
+def test_prometheus_scrapes_the_expected_metrics(cluster: Cluster, prometheus: Prometheus) -> None:
     """Three targets, a lock that is held, the dashboard's panels, and the alert of a node that is killed."""
     instances = {i: cluster.http(i).removeprefix("http://") for i in cluster.ids}
     prometheus.becomes('up{job="raftlock"}', dict.fromkeys(instances.values(), 1.0))

@@ -62,7 +62,7 @@ def get(url: str) -> Any:
         return json.load(response), response.headers
 
 
-async def test_every_node_tells_a_lock_s_life(cluster: Cluster) -> None:
+async def test_every_node_returns_a_locks_history(cluster: Cluster) -> None:
     """Grant and release are told by each node by itself, the same rows; by the commands too, with no flag at all."""
     async with (
         AsyncClient(cluster.endpoints, owner="me") as client,
@@ -95,7 +95,7 @@ async def test_every_node_tells_a_lock_s_life(cluster: Cluster) -> None:
     assert [hot["resource"] for hot in json.loads(report.stdout)["hot"]] == ["demo"]
 
 
-async def test_what_is_answered_is_told_within_a_second(cluster: Cluster) -> None:
+async def test_applied_entry_is_readable_within_a_second(cluster: Cluster) -> None:
     """By the leader's own clock, and its own count: what it had applied when it was asked is told a second later."""
     leader = await cluster.leader()
     node = NodePages(cluster.endpoint(leader), timeout_s=10)
@@ -120,7 +120,9 @@ def clock(tmp_path: Path) -> Iterator[WallClock]:
 
 
 @pytest.mark.slow
-async def test_pages_and_a_shipped_prefix_are_one(clock: WallClock, tmp_path: Path) -> None:
+async def test_node_pages_and_shipped_objects_give_the_same_records(
+    clock: WallClock, tmp_path: Path
+) -> None:
     """Over more than a segment: small pages, large pages, another node in between, and behind what was shipped."""
     cluster = clock.cluster
     leader = await cluster.leader()
@@ -198,7 +200,7 @@ def refuses(call: Callable[[], Any], code: int) -> Any:
         return json.load(refusal)
 
 
-async def test_what_is_wrong_is_named(cluster: Cluster, tmp_path: Path) -> None:
+async def test_invalid_query_is_reported(cluster: Cluster, tmp_path: Path) -> None:
     """A bad field on the wire, on HTTP and on the command line; nodes that are not there; two places at once."""
     await cluster.leader()
     with RawClient(cluster.endpoint(1)) as client:
@@ -226,7 +228,7 @@ async def test_what_is_wrong_is_named(cluster: Cluster, tmp_path: Path) -> None:
     )
 
 
-async def test_one_node_that_is_down_leaves_the_answer_whole(cluster: Cluster) -> None:
+async def test_history_is_complete_with_one_node_down(cluster: Cluster) -> None:
     """The others are asked; the command says on stderr which one did not answer."""
     async with AsyncClient(cluster.endpoints, owner="me") as client, client.lock("demo", ttl=10):
         pass
@@ -240,7 +242,7 @@ async def test_one_node_that_is_down_leaves_the_answer_whole(cluster: Cluster) -
     assert f"{cluster.endpoint(1)}" in story.stderr
 
 
-async def test_http_pages_lead_to_each_other(cluster: Cluster) -> None:
+async def test_http_pages_link_to_the_next_page(cluster: Cluster) -> None:
     """The next link, in the body and in the header, leads through all records; the last page has none."""
     async with AsyncClient(cluster.endpoints, owner="me") as client:
         for number in range(5):

@@ -34,7 +34,7 @@ def new_lives(data: Path) -> list[dict[str, Any]]:
 
 
 @pytest.mark.slow
-async def test_a_cluster_begins_anew_with_the_disk_that_is_left(cluster: Cluster) -> None:
+async def test_recover_creates_a_cluster_from_the_surviving_disk(cluster: Cluster) -> None:
     """No old lock is held in it, none is granted while an old holder may believe in his, and all tokens are new."""
     async with AsyncClient(cluster.endpoints) as client:
         old = await client.acquire("order:1", ttl=10)
@@ -97,7 +97,7 @@ def test_a_wrong_flag_is_named(tmp_path: Path, arguments: tuple[str, ...], probl
 
 
 @pytest.mark.parametrize(("holds", "problem"), [([], "it is empty"), (["photo"], "contains photo")])
-def test_what_is_no_node_s_directory_is_refused(
+def test_recover_refuses_a_non_node_directory(
     tmp_path: Path, holds: list[str], problem: str
 ) -> None:
     """And nothing is made."""
@@ -109,7 +109,7 @@ def test_what_is_no_node_s_directory_is_refused(
     assert [path.name for path in tmp_path.iterdir()] == holds
 
 
-def test_a_volume_of_its_own_is_empty_enough(tmp_path: Path) -> None:
+def test_recover_accepts_a_target_with_only_lost_and_found(tmp_path: Path) -> None:
     """A new file system has a `lost+found`: the node may begin there, and so may this."""
     new = tmp_path / "new"
     for folder in (tmp_path / "old", new / "lost+found"):

@@ -163,7 +163,7 @@ def test_a_shipper_outlasts_an_outage(s3: S3Store, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("versions", [False, True])
-def test_what_differs_is_an_alarm_and_is_not_overwritten(
+def test_conflicting_object_raises_an_alarm_and_is_not_overwritten(
     store: Store, tmp_path: Path, versions: bool
 ) -> None:
     """An object that was altered is found by verify; one that is another node's is exit 4; the bytes stay."""
@@ -208,7 +208,9 @@ def test_a_removed_object_and_a_removed_manifest_are_noticed(store: Store, tmp_p
     assert any("2026-11-26" in key and key.startswith("manifests") for key in manifest_problems)
 
 
-def test_the_buckets_rules_are_shown_then_set_and_set_once(store: Store, tmp_path: Path) -> None:
+def test_lifecycle_rules_are_previewed_and_applied_idempotently(
+    store: Store, tmp_path: Path
+) -> None:
     """Without --apply nothing changes; with it our rule stands beside the others; again there is nothing to do.
 
     A node's configuration says the same as flags do.
@@ -280,9 +282,7 @@ def test_a_clusters_records_are_found_in_the_store(
         assert told == [("acquire", "OK", token), ("release", "OK", token)]
 
 
-def test_questions_have_the_same_answers_from_the_store_and_from_the_node(
-    store: Store, tmp_path: Path
-) -> None:
+def test_queries_give_the_same_results_from_store_and_node(store: Store, tmp_path: Path) -> None:
     """Records, counts by SQL and the report: read through S3, and from the segments that were shipped."""
     place, data = Place(store), data_of(tmp_path, TWO_DAYS)
     ok(place.run("ship", "--once", "--json", "--data", data))

@@ -53,7 +53,7 @@ def audit(store: Store, verb: str, bucket: str, *more: str | Path) -> Result:
 
 @pytest.mark.parametrize("put", [PutOptions(encryption="AES256"), KMS])
 @moto_only
-def test_what_is_shipped_is_encrypted_and_records_are_in_their_class(
+def test_shipped_objects_use_the_encryption_and_storage_class(
     store: Store, tmp_path: Path, put: PutOptions
 ) -> None:
     """Every object has the encryption; records, and nothing else, the class; and verify passes."""
@@ -91,7 +91,7 @@ def test_a_store_that_refuses_an_option_is_an_error_that_names_it(
     assert "the upload requested encryption aws:kms with kms_key k1" in done.stderr
 
 
-def test_a_storage_class_is_taken(store: Store, tmp_path: Path) -> None:
+def test_storage_class_is_accepted(store: Store, tmp_path: Path) -> None:
     """Records are in it, and read again."""
     bucket = new_bucket(store)
     tier = tier_of(store, bucket, PutOptions(storage_class="STANDARD_IA"))
@@ -104,7 +104,7 @@ def test_a_storage_class_is_taken(store: Store, tmp_path: Path) -> None:
 
 
 @moto_only
-def test_a_large_object_goes_in_parts_and_nothing_is_put_over_it(store: Store) -> None:
+def test_multipart_upload_never_overwrites_an_object(store: Store) -> None:
     """Three parts, one object, with its note; a second one of the name is refused, and leaves no parts."""
     bucket = new_bucket(store)
     tier = tier_of(store, bucket, PutOptions(part_size=5 * MIB, encryption="AES256"))
@@ -120,7 +120,7 @@ def test_a_large_object_goes_in_parts_and_nothing_is_put_over_it(store: Store) -
     assert "Uploads" not in store.client().list_multipart_uploads(Bucket=bucket)
 
 
-def test_a_store_that_would_put_parts_over_what_is_there_is_found_out(s3: S3Store) -> None:
+def test_store_that_lets_multipart_uploads_overwrite_is_detected(s3: S3Store) -> None:
     """The real store does: the first object in parts is refused with the option's name, and nothing is written."""
     bucket = new_bucket(s3)
     tier = tier_of(s3, bucket, PutOptions(part_size=5 * MIB))
@@ -135,7 +135,7 @@ def test_a_store_that_would_put_parts_over_what_is_there_is_found_out(s3: S3Stor
     assert tier.put_new("small", b"x")
 
 
-def test_every_byte_that_is_sent_waits_and_none_twice(
+def test_each_uploaded_byte_is_rate_limited_exactly_once(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What is read to sign the request does not count, in one piece or in parts; the object is whole."""
@@ -185,7 +185,7 @@ def test_a_rule_for_the_whole_bucket_stays(store: Store, where: dict[str, Any]) 
     assert again.stdout.endswith("nothing to do\n")
 
 
-def test_object_lock_is_shown_then_set_and_set_once(store: Store) -> None:
+def test_object_lock_is_previewed_and_applied_idempotently(store: Store) -> None:
     """The bucket is made with it; what is shipped cannot be deleted; another time there is nothing to do."""
     bucket = new_bucket(store, make=False)
     flags = ("--object-lock", "compliance:2", "--move", "", "--json")

@@ -153,7 +153,7 @@ async def test_while_the_store_is_away_the_lag_grows_and_then_goes_back(shipped:
     assert (set(said), len(said) < scrape(root)[failures]) == ({"unavailable"}, True)
 
 
-async def test_the_next_leader_ships_on(shipped: Shipped) -> None:
+async def test_new_leader_continues_shipping(shipped: Shipped) -> None:
     """kill -9 of the leader: its shipper goes with it, another node's ships what comes, and the store is one chain."""
     leader = await shipped.cluster.leader()
     shipped.hours(2)

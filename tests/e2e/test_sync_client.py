@@ -24,7 +24,7 @@ RENEWED_S = 8.0
 """A ttl that a test waits for: a machine that stalls for less than two thirds of it keeps no lock from being renewed."""
 
 
-def test_both_clients_offer_the_same() -> None:
+def test_sync_and_async_clients_have_the_same_api() -> None:
     """What AsyncClient and its lock offer, Client and its lock offer under the same names."""
     of_asyncio_only = {"abandon", "deadline_us", "release_later", "release_unused", "take"}
     public = [
@@ -122,7 +122,7 @@ def test_a_waiter_is_served_when_the_holder_leaves(empty: Cluster) -> None:
         assert got[0].token > held.token
 
 
-def test_it_goes_on_with_another_node(cluster: Cluster) -> None:
+def test_client_fails_over_to_another_node(cluster: Cluster) -> None:
     """kill -9 of the leader: locks stay held under their tokens, and calls under way are answered by another node."""
     with Client(cluster.endpoints) as client:
         lock = client.acquire("r", ttl=30)
@@ -198,7 +198,7 @@ async def test_the_async_body_is_cancelled_and_the_callback_called(empty: Cluste
         assert await client.get("r") is None
 
 
-async def test_a_body_that_keeps_the_loop_busy_is_told_at_its_end(empty: Cluster) -> None:
+async def test_body_that_blocks_the_loop_learns_of_the_loss_on_exit(empty: Cluster) -> None:
     """A body that blocks its event loop beyond the deadline leaves its block with LockLost."""
     async with AsyncClient(empty.endpoints) as client:
 
@@ -211,7 +211,7 @@ async def test_a_body_that_keeps_the_loop_busy_is_told_at_its_end(empty: Cluster
             await body()
 
 
-async def test_a_cancel_from_outside_goes_through(empty: Cluster) -> None:
+async def test_external_cancellation_propagates(empty: Cluster) -> None:
     """A body that is cancelled by its caller releases the lock and stays cancelled."""
     inside = asyncio.Event()
 
@@ -230,7 +230,7 @@ async def test_a_cancel_from_outside_goes_through(empty: Cluster) -> None:
         assert await client.get("r") is None
 
 
-async def test_an_ending_lock_lives_to_its_deadline(empty: Cluster) -> None:
+async def test_lock_forced_at_expiry_is_held_until_its_deadline(empty: Cluster) -> None:
     """force_release at expiry: the holder keeps the lock, is renewed no more, and loses it at the deadline."""
     async with AsyncClient(empty.endpoints) as client, AsyncClient(empty.endpoints) as admin:
         lock = await client.acquire("r", ttl=RENEWED_S)
@@ -244,7 +244,7 @@ async def test_an_ending_lock_lives_to_its_deadline(empty: Cluster) -> None:
         assert (asked, held, lock.held) == (True, True, False)
 
 
-def test_a_guard_refuses_who_was_overtaken(empty: Cluster) -> None:
+def test_fencing_guard_rejects_a_stale_holder(empty: Cluster) -> None:
     """Tokens from the cluster, on the side that keeps the resource: the smaller one is refused once a larger was seen."""
     guard = FencingGuard()
     with Client(empty.endpoints) as client:

@@ -43,7 +43,7 @@ def frozen(moto: MotoStore, tmp_path: Path) -> int:
     return len(found)
 
 
-def test_a_day_is_shown_asked_for_and_read(moto: MotoStore, frozen: int) -> None:
+def test_thaw_previews_restores_and_allows_queries_of_a_day(moto: MotoStore, frozen: int) -> None:
     """Only that day's objects are counted; nothing is asked for before --apply; then the question is answered."""
     refused = audit(moto, "query", *DAY)
     shown = json.loads(audit(moto, "thaw", *DAY, "--json").stdout)

@@ -86,7 +86,7 @@ async def test_clients_with_a_certificate_are_served(secured: Secured) -> None:
     assert tokens == sorted(set(tokens))
 
 
-async def test_a_lock_is_its_bearer_s(secured: Secured) -> None:
+async def test_only_the_owning_principal_can_release_or_renew_a_lock(secured: Secured) -> None:
     """Who shows another name can neither release nor renew it, and the audit tells both names (R8)."""
     endpoints = secured.cluster.endpoints
     async with (
@@ -110,7 +110,9 @@ async def test_a_lock_is_its_bearer_s(secured: Secured) -> None:
         ("no TLS", "it does not speak TLS"),
     ],
 )
-def test_others_are_turned_away(secured: Secured, who: str, why: str) -> None:
+def test_clients_without_a_valid_certificate_are_refused(
+    secured: Secured, who: str, why: str
+) -> None:
     """Without a certificate, with one of another signer, and without TLS: the node logs which it was."""
     endpoint = secured.cluster.endpoint(1)
     tls = {
@@ -128,7 +130,7 @@ def test_others_are_turned_away(secured: Secured, who: str, why: str) -> None:
     assert why in secured.log()
 
 
-def test_a_node_of_another_signer_is_not_spoken_to(secured: Secured) -> None:
+def test_node_with_a_certificate_from_another_ca_is_refused(secured: Secured) -> None:
     """A client that knows another signer refuses the node, and says why."""
     with (
         Client(
@@ -139,7 +141,7 @@ def test_a_node_of_another_signer_is_not_spoken_to(secured: Secured) -> None:
         client.acquire("demo", ttl=10)
 
 
-def test_who_is_no_member_does_not_speak_as_one(secured: Secured) -> None:
+def test_non_member_certificate_cannot_act_as_a_peer(secured: Secured) -> None:
     """A client's certificate opens the clients' port alone."""
     series = 'raftlock_peer_connections_refused_total{reason="tls"}'
     before = counted(secured.cluster.http(1), series, secured.client("ann"))
@@ -151,7 +153,7 @@ def test_who_is_no_member_does_not_speak_as_one(secured: Secured) -> None:
     assert told.node_id == 1
 
 
-def test_commands_take_the_files(secured: Secured) -> None:
+def test_commands_accept_tls_files(secured: Secured) -> None:
     """By flags before the command, and by the variables that a node has: its own health check needs nothing else."""
     cert, key = secured.clients.sign("ann")
     flags = ("--tls-ca", secured.members.ca, "--tls-cert", cert, "--tls-key", key)
@@ -243,7 +245,7 @@ def test_a_caller_without_tls_is_counted(secured: Secured, port: str, series: st
     assert '"reason": "tls"' in secured.log()
 
 
-def test_a_node_says_when_its_certificate_ends(secured: Secured) -> None:
+def test_node_reports_its_certificate_expiry(secured: Secured) -> None:
     """Its metrics have the time that everybody sees who is shown the certificate."""
     root, tls = secured.cluster.http(1), secured.client("ann")
     host, port = root.removeprefix("http://").split(":")
@@ -259,7 +261,7 @@ def test_a_node_says_when_its_certificate_ends(secured: Secured) -> None:
 
 
 @pytest.mark.slow
-def test_silent_callers_leave_a_node_its_files(tmp_path: Path) -> None:
+def test_silent_connections_do_not_exhaust_descriptors(tmp_path: Path) -> None:
     """Nobody needs a certificate to connect and say nothing: a node that may open few files serves on."""
     ports = free_ports(3)
     signer = Signer(tmp_path, "s")

@@ -139,7 +139,7 @@ def test_an_overwritten_manifest_is_named_until_it_is_put_back(
 
 
 @moto_only
-def test_it_says_when_it_may_not_list_versions(
+def test_verify_reports_missing_permission_to_list_versions(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The rest is checked, and the report does not claim to be complete."""
@@ -190,7 +190,7 @@ def test_an_overwritten_cold_object_is_downloaded(store: Store, tmp_path: Path) 
 
 
 @moto_only
-def test_it_goes_on_past_frozen_objects(store: Store, tmp_path: Path) -> None:
+def test_verify_continues_past_frozen_objects(store: Store, tmp_path: Path) -> None:
     """They are counted as not checked and not compared, and damage behind them is found."""
     archive = Archive(store, tmp_path)
     archive.put(archive.records[0], StorageClass="DEEP_ARCHIVE")

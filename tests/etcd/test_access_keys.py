@@ -72,7 +72,7 @@ def test_missing_and_wrong_credentials_get_etcds_errors(cluster, connect, transp
         ("election/leader", {"name": b"orders"}),
     ],
 )
-def test_what_reaches_beyond_the_prefix_is_denied(billing, path, asked):
+def test_requests_outside_the_prefix_are_denied(billing, path, asked):
     assert billing.call(path, asked).get("message") == DENIED[1]
 
 

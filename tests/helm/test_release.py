@@ -88,7 +88,7 @@ def test_only_the_first_install_forms_a_cluster(namespace):
 
 
 @pytest.mark.parametrize(("minutes", "forms"), [(0, True), (61, False)])
-def test_the_job_that_a_later_rollback_brings_back_forms_nothing(namespace, minutes, forms):
+def test_bootstrap_job_restored_by_a_rollback_forms_no_cluster(namespace, minutes, forms):
     manifest = json.loads(namespace.helm("install", "--dry-run=server", "--output=json"))[
         "manifest"
     ]

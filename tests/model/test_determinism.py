@@ -53,7 +53,7 @@ def test_the_hash_seed_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_random_log_reaches_every_command(seed: int) -> None:
+def test_random_log_covers_every_command(seed: int) -> None:
     """Over a few hundred entries every kind of command takes effect."""
     table = fresh()
     statuses: set[tuple[int, int]] = set()
@@ -71,7 +71,7 @@ def test_a_random_log_reaches_every_command(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.slow
-def test_a_snapshot_at_every_index_is_the_state_there(seed: int) -> None:
+def test_snapshot_at_every_index_matches_the_state(seed: int) -> None:
     """A snapshot begun at any index, streamed while the log goes on, holds the state at that index and no later one."""
     log = random_log(seed, 120)
     table = fresh()
@@ -134,7 +134,7 @@ def test_grouping_changes_no_answer(seed: int) -> None:
 
 
 @pytest.mark.parametrize("version", sorted(VERSIONS))
-def test_a_decoded_entry_is_applied_as_its_commands_are(version: int) -> None:
+def test_decoded_entry_applies_like_its_commands(version: int) -> None:
     """Encoding loses nothing, for any command of a random log."""
     direct, decoding = fresh(version=version), fresh(version=version)
     for index, stamp_us, wall_us, groups in random_log(2, 300):
@@ -156,7 +156,7 @@ def test_a_clone_is_independent(seed: int) -> None:
     assert (table.digest(), copy.digest()) == (before, fresh(log).digest())
 
 
-def test_counts_are_those_of_the_content() -> None:
+def test_counters_match_the_table_content() -> None:
     """The counters that are kept are what counting gives, at every index."""
     table = fresh()
     wrong = []
@@ -180,7 +180,7 @@ def test_counts_are_those_of_the_content() -> None:
     assert wrong == []
 
 
-def test_sweeps_end_what_ended_sessions_left() -> None:
+def test_sweeps_clean_up_after_ended_sessions() -> None:
     """When all sessions are closed and every open Sweep is applied, no lock in a session and no waiter is left."""
     log = random_log(11, 500)
     table = fresh(log)

@@ -91,7 +91,7 @@ def test_a_chunk_that_got_lost_is_asked_for_again() -> None:
     assert (len(first), none, settle(raft).snapshot_wanted) == (1, [], first)
 
 
-def test_a_chunk_that_was_sent_twice_is_followed_by_one() -> None:
+def test_duplicated_chunk_triggers_only_one_next_chunk() -> None:
     """Both copies of a retransmitted chunk are acknowledged, but only one next chunk is sent.
 
     One chunk per acknowledgement would double all later chunks, each timeout would add a copy, and their reads would
@@ -110,7 +110,7 @@ def test_a_chunk_that_was_sent_twice_is_followed_by_one() -> None:
     assert wanted == [[4], []]
 
 
-def test_a_snapshot_whose_file_is_gone_begins_anew() -> None:
+def test_transfer_restarts_when_the_snapshot_file_is_gone() -> None:
     """When the replica cannot read it any more, the current one is sent from its beginning."""
     raft = lagging_leader()
     settle(raft)
@@ -164,7 +164,7 @@ def test_no_chunk_is_taken_while_one_of_another_snapshot_is_stored() -> None:
     assert (first.data, second.data) == (b"aaaa", b"zz")
 
 
-def test_a_chunk_without_room_is_not_answered_and_the_snapshot_begins_anew() -> None:
+def test_chunk_is_not_acknowledged_on_a_full_disk_and_transfer_restarts() -> None:
     """The leader asks again after an election timeout, and learns that it is to begin from the first byte."""
     raft = node(term=1)
     raft.step(NodeId(2), install(0, b"aaaa", of=meta(4, 1), done=False), 0)

@@ -45,7 +45,7 @@ def test_a_vote_is_refused_to_an_older_term() -> None:
     assert sent(raft) == [RequestVoteResult(term=Term(5), granted=False, asked_term=Term(4))]
 
 
-def test_a_vote_goes_to_the_first_who_asks() -> None:
+def test_vote_is_granted_to_the_first_candidate() -> None:
     """At most one vote a term, and again to the same candidate: its answer may have been lost."""
     raft = node(term=1)
     answers = []
@@ -123,7 +123,7 @@ def test_a_duplicated_vote_elects_nobody() -> None:
     assert (raft.role, raft.term) == (Role.PRE_CANDIDATE, 1)
 
 
-def test_an_answer_to_an_earlier_campaign_does_not_count() -> None:
+def test_vote_from_an_earlier_election_is_ignored() -> None:
     """A vote of term 2 that arrives in the campaign of term 3 says nothing."""
     raft = node(term=2)
     raft.tick(300_000)
@@ -173,7 +173,7 @@ def test_entries_need_a_matching_predecessor(
     assert (answer.success, answer.conflict_term, answer.conflict_index) == (False, *conflict)
 
 
-def test_a_conflict_cuts_off_what_follows() -> None:
+def test_conflicting_entry_truncates_the_log() -> None:
     """An entry that conflicts with a new one is deleted, and all that follow it."""
     raft = node(term=3, log=log_of(1, 2, 2, 2))
     raft.step(NodeId(2), append(entry(2, 3), term=3, prev=(1, 1)), 0)
@@ -183,7 +183,7 @@ def test_a_conflict_cuts_off_what_follows() -> None:
     assert (terms(raft), ready.write.entries) == ([1, 3], (entry(2, 3),))
 
 
-def test_an_old_message_cuts_off_nothing() -> None:
+def test_stale_append_does_not_truncate_the_log() -> None:
     """A shorter message that agrees leaves what came after it: it may be an old one, overtaken."""
     log = log_of(1, 1, 1)
     raft = node(term=1, log=log)
@@ -215,7 +215,7 @@ def test_entries_are_durable_before_they_are_acknowledged() -> None:
     assert fences == [1, 1, True]
 
 
-def test_a_committed_entry_is_never_cut() -> None:
+def test_committed_entry_is_never_truncated() -> None:
     """A leader that wants it cut is none: the process stops."""
     log = log_of(1, 1)
     raft = node(term=1, log=log)
@@ -228,7 +228,7 @@ def test_a_committed_entry_is_never_cut() -> None:
 # Leaders
 
 
-def test_a_leader_tries_lower_until_the_logs_agree() -> None:
+def test_leader_backs_off_next_index_until_logs_match() -> None:
     """After a refusal the leader goes back by the hint, and then sends everything from there on."""
     raft = leader(term=4, log=log_of(1, 2, 2, 3))
     hint = AppendEntriesResult(
@@ -317,7 +317,7 @@ def test_a_follower_keeps_the_leader_of_its_term() -> None:
     assert (raft.leader_id, raft.commit_index, raft.contradicted_by) == (NodeId(2), 0, NodeId(3))
 
 
-def test_an_absurd_term_is_not_taken_over() -> None:
+def test_implausibly_large_term_is_not_adopted() -> None:
     """A term too far ahead to come from a correct member is ignored.
 
     Once persisted it would have no successor, so one frame would crash the node and prevent its restart.
@@ -336,7 +336,7 @@ def test_an_absurd_term_is_not_taken_over() -> None:
 # Numbered writes
 
 
-def test_an_entry_is_durable_by_the_write_that_placed_it_last() -> None:
+def test_entry_is_durable_only_after_its_latest_write() -> None:
     """An entry cut off and placed again by a later write is not durable by the first: index and term are not enough."""
     raft = node(term=1)
     raft.step(NodeId(2), append(entry(1, 1), entry(2, 1)), 0)

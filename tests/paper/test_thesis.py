@@ -63,7 +63,7 @@ def test_a_pre_vote_changes_nothing() -> None:
     ]
 
 
-def test_a_refused_pre_vote_says_the_term() -> None:
+def test_rejected_pre_vote_carries_the_newer_term() -> None:
     """One that fell behind learns the newer term from the refusal, and is not stuck."""
     raft = node(term=1)
     raft.tick(T)
@@ -74,7 +74,7 @@ def test_a_refused_pre_vote_says_the_term() -> None:
     assert (raft.term, raft.role) == (7, Role.FOLLOWER)
 
 
-def test_who_hears_a_leader_refuses_votes() -> None:
+def test_follower_with_a_live_leader_refuses_votes() -> None:
     """Within an election timeout of a leader's message no vote is given, but in a transfer (4.2.3)."""
     votes = []
     for now_us, transfer in ((149_000, False), (149_000, True), (151_000, False)):
@@ -87,7 +87,7 @@ def test_who_hears_a_leader_refuses_votes() -> None:
     assert votes == [False, True, True]
 
 
-def test_a_lost_link_is_not_having_heard() -> None:
+def test_lost_leader_link_allows_an_immediate_pre_vote() -> None:
     """A closed link from the leader: pre-vote within 10 ms, and no more refusals."""
     raft = node(term=1)
     raft.step(NodeId(2), append(), 0)
@@ -113,7 +113,7 @@ def test_a_leader_without_a_majority_steps_down() -> None:
     assert (alone.role, with_one.role) == (Role.FOLLOWER, Role.LEADER)
 
 
-def test_a_leader_that_is_heard_refuses_votes() -> None:
+def test_leader_with_quorum_contact_refuses_votes() -> None:
     """A leader in contact with a majority keeps its office, and one without gives it up to a newer term."""
     votes = []
     for now_us in (T + 1_000, T + 151_000):
@@ -124,7 +124,7 @@ def test_a_leader_that_is_heard_refuses_votes() -> None:
     assert votes == [False, True]
 
 
-def test_nobody_campaigns_who_is_no_voter() -> None:
+def test_non_voter_never_campaigns() -> None:
     """A learner, and a node that is not listed, wait for ever."""
     learner = node(3, of=members(1, 2, learners=(3,)))
     stranger = node(4)
@@ -148,7 +148,7 @@ def test_one_voter_alone_leads_and_commits_by_its_own_disk() -> None:
 # Reads (6.4)
 
 
-def test_a_round_is_confirmed_by_answers_to_it_and_not_before() -> None:
+def test_read_index_round_is_confirmed_only_by_its_own_replies() -> None:
     """An answer to an earlier round confirms no later one: it says nothing of who leads now."""
     raft = leader()
     number = raft.start_round()
@@ -237,7 +237,7 @@ def test_the_target_campaigns_at_once_without_a_pre_vote() -> None:
     )
 
 
-def test_the_best_target_is_fresh_and_furthest() -> None:
+def test_transfer_target_is_recently_heard_and_most_up_to_date() -> None:
     """Of those heard within an election timeout, the one with the most of the log; none if nobody was."""
     raft = leader()
     answer(raft, 3, 1)
@@ -285,7 +285,7 @@ def test_one_change_at_a_time() -> None:
         change(committed_leader(), 1, 2, 4)
 
 
-def test_a_change_is_in_force_when_appended_and_undone_when_cut() -> None:
+def test_membership_change_applies_on_append_and_reverts_on_truncation() -> None:
     """Nodes use the latest membership in their log, committed or not."""
     data = members(1, 2, 3, 4).encode()
     raft = node(term=1)
@@ -337,7 +337,7 @@ def test_a_removed_peer_is_forgotten() -> None:
 # Copies
 
 
-def test_a_clone_is_independent_and_digests_tell() -> None:
+def test_clone_is_independent_and_digest_reflects_state() -> None:
     """A copy goes its own way; equal states have equal digests, and a vote changes them."""
     raft = leader()
     copy = raft.clone()
@@ -347,7 +347,7 @@ def test_a_clone_is_independent_and_digests_tell() -> None:
     assert (raft.digest(), copy.digest() == before, raft.role) == (before, False, Role.LEADER)
 
 
-def test_messages_under_way_that_get_lost_are_sent_again() -> None:
+def test_lost_inflight_messages_are_resent() -> None:
     """Entries without an answer for an election timeout: the leader probes from what is known."""
     raft = leader()
     for peer in (2, 3):

@@ -59,7 +59,7 @@ def test_a_waiter_is_servable_when_it_fits_and_is_first_for_all_its_names():
     assert list(holdings.servable()) == [free]
 
 
-def test_a_holder_of_an_ended_session_is_no_reason_for_a_refusal():
+def test_holder_of_an_ended_session_does_not_justify_a_refusal():
     holdings = holdings_of(asked(1, x=(1, 2)), asked(2, x=(1, 2)))
     holdings.check_refusal(asked(3, x=(1, 2)), 1)
     holdings.ended_sessions.add(2)
@@ -74,7 +74,7 @@ def embrace(terms, *bystanders):
     return holdings_of(asked(1, x=terms), asked(2, y=terms), *bystanders, waiters=waiters)
 
 
-def test_an_embrace_is_a_deadlock_until_one_grant_is_ending():
+def test_wait_cycle_is_a_deadlock_until_one_grant_is_ending():
     holdings = embrace(EXCLUSIVE)
     before = (stuck(holdings), on_certain_cycles(holdings))
     holdings.let_run_out(1, detached=True)
@@ -122,7 +122,7 @@ def watched():
     return Follower(checks, "", prefix=True), [change_of(one, "0" * 32) for one in changes]
 
 
-def test_a_watcher_is_owed_each_change_until_it_has_it():
+def test_watcher_must_receive_every_change():
     follower, changes = watched()
     owed = []
     for change in changes:
@@ -137,7 +137,7 @@ def test_a_watcher_is_owed_each_change_until_it_has_it():
     [(0, 2), (0, 1, 1, 2), (0, 1, 2, 4), (0, 1, 2, 3, 3), (0, 1, 3)],
     ids=["no holder", "a holder twice", "a change lost", "a change twice", "not synced"],
 )
-def test_a_watcher_is_given_nothing_else(order):
+def test_watcher_receives_no_spurious_change(order):
     follower, changes = watched()
     for place in order[:-1]:
         follower.took(changes[place])
@@ -146,7 +146,7 @@ def test_a_watcher_is_given_nothing_else(order):
         follower.took(changes[order[-1]])
 
 
-def test_an_end_must_have_its_cause():
+def test_lock_end_must_have_the_correct_cause():
     follower, changes = watched()
     for change in changes[:-1]:
         follower.took(change)

@@ -36,7 +36,7 @@ def granted(*names: str) -> LockTable:
     return table
 
 
-def test_a_bucket_is_that_of_the_bytes() -> None:
+def test_bucket_is_the_crc32_of_the_name() -> None:
     """A resource lies in the bucket of its bytes' CRC-32 on every node, whatever the process's hash seed (decision 6)."""
     table = granted(*NAMES)
 
@@ -45,7 +45,7 @@ def test_a_bucket_is_that_of_the_bytes() -> None:
     assert found == {name: crc32(name.encode()) % 4_096 for name in NAMES}
 
 
-def test_a_follower_takes_over_the_term_of_who_leads_it() -> None:
+def test_follower_adopts_the_term_of_its_leader() -> None:
     """Entries of a newer term raise the follower's own, on its disk too, and its answer says so (Raft 5.1)."""
     follower = node(2, term=1)
     follower.step(NodeId(1), append(entry(1, 3), term=3), 0)
@@ -87,7 +87,7 @@ def test_a_new_leader_counts_leases_from_the_highest_stamp_of_its_log() -> None:
     assert dict(replica.leadership.leases.sessions.items()) == {7: stamp_us + 1_000_000}
 
 
-def test_a_slots_next_wait_is_the_one_that_is_suspected() -> None:
+def test_deadlock_search_uses_the_latest_wait_of_a_slot() -> None:
     """A slot can begin another wait before the search from its last one was due (P6)."""
     suspects = Suspects()
     suspects.add(7, 0, 1, 0)
@@ -96,7 +96,7 @@ def test_a_slots_next_wait_is_the_one_that_is_suspected() -> None:
     assert [key for _, key in suspects.timers.take_due(2 * SEARCH_AFTER_US, 9)] == [(7, 0, 2)]
 
 
-def test_a_leader_that_hears_nobody_refuses_nobody() -> None:
+def test_isolated_leader_gives_no_definite_refusal() -> None:
     """What it has not heard of another one may have granted or opened: it says neither NOT_HELD nor SESSION_EXPIRED (L4)."""
     nodes = Nodes()
     leader = nodes.lead()
@@ -128,7 +128,7 @@ def test_an_answer_after_the_sessions_deadline_makes_no_handle() -> None:
     assert (wanted.result, client.core.handles, Op.CANCEL in client.ops()) == (None, [], True)
 
 
-def test_what_is_not_final_is_not_reported() -> None:
+def test_non_final_refusal_is_not_reported_to_the_caller() -> None:
     """After UNKNOWN the acquire may be granted, also when its second attempt is refused at admission (R4)."""
     client = Scripted()
     wanted = client.want()
@@ -141,7 +141,7 @@ def test_what_is_not_final_is_not_reported() -> None:
     assert (wanted.result, client.ops()) == (None, [Op.ACQUIRE])
 
 
-def test_a_look_releases_no_grant_of_another_key() -> None:
+def test_orphan_search_releases_no_grant_of_another_key() -> None:
     """When a session has expired, a grant under another key is somebody else's (R9)."""
     client = Scripted()
     wanted = client.want(ttl_ms=5_000)
@@ -153,7 +153,7 @@ def test_a_look_releases_no_grant_of_another_key() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_vote_that_a_start_has_read_is_never_forgotten(seed: int) -> None:
+def test_vote_read_at_startup_is_made_durable(seed: int) -> None:
     """Its sync had failed, and the page cache had it all the same: what was read is made durable first (decision 12)."""
     disk = SimDisk(rng=random.Random(seed))
     VoteFile.create(disk)

@@ -282,7 +282,7 @@ def test_a_planted_bug_is_found(name: str) -> None:
 
 @pytest.mark.parametrize("name", PLANTED)
 @pytest.mark.slow
-def test_without_the_bug_its_world_is_well(name: str) -> None:
+def test_model_passes_without_the_planted_bug(name: str) -> None:
     """Where a planted bug is found, the code as it is breaks nothing."""
     found = search(PLANTED[name].world(), states_max=1_500)
 
@@ -291,7 +291,7 @@ def test_without_the_bug_its_world_is_well(name: str) -> None:
 
 @pytest.mark.parametrize("name", WORLDS)
 @pytest.mark.slow
-def test_the_named_worlds_hold(name: str) -> None:
+def test_named_models_satisfy_their_invariants(name: str) -> None:
     """No property breaks in the first states of any named world."""
     found = search(world(name), states_max=1_000)
 
@@ -340,7 +340,7 @@ def test_a_world_that_serves_waiters_reaches_both_a_grant_and_an_offer(name):
     assert outcomes == {True, False}
 
 
-def test_figure_8_is_found_by_a_short_way() -> None:
+def test_figure_8_is_found_with_a_short_trace() -> None:
     """The way to the loss of an entry that was committed by counting is the shortest there is: eleven choices."""
     found = _planted("an entry of an older term committed by counting")
 
@@ -366,7 +366,7 @@ def _one_election(*, symmetric: bool) -> RaftWorld:
 
 
 @pytest.mark.parametrize("make", [_one_lease, lambda: _one_election(symmetric=True)])
-def test_a_small_world_closes_the_same_each_time(make: Callable[[], World]) -> None:
+def test_small_model_exploration_is_deterministic(make: Callable[[], World]) -> None:
     """A world within small bounds closes, and two searches of it meet as many states by as many choices."""
     first, again = (search(make(), states_max=100_000) for _ in range(2))
 
@@ -379,7 +379,7 @@ def test_a_small_world_closes_the_same_each_time(make: Callable[[], World]) -> N
     )
 
 
-def test_states_alike_but_for_names_are_met_once() -> None:
+def test_symmetric_states_are_visited_once() -> None:
     """Three members that are alike are six worlds in one, less those that are their own image."""
     alike = search(_one_election(symmetric=True), states_max=100_000)
     apart = search(_one_election(symmetric=False), states_max=100_000)
@@ -389,7 +389,7 @@ def test_states_alike_but_for_names_are_met_once() -> None:
     assert 2 * alike.states < apart.states <= 6 * alike.states
 
 
-def test_a_bound_is_said() -> None:
+def test_search_that_hits_its_bound_is_reported_incomplete() -> None:
     """A search that meets its bound does not say that it closed."""
     found = search(_one_election(symmetric=True), states_max=50)
 
@@ -399,7 +399,7 @@ def test_a_bound_is_said() -> None:
 # what states are made of
 
 
-def test_a_core_made_again_is_the_core_that_went_on() -> None:
+def test_replayed_core_equals_the_cached_core() -> None:
     """Keeping cores at hand changes nothing: the same states are met when each is made again from its inputs."""
     with patch.object(parts, "WARM_MAX", 0):
         again = search(_one_lease(), states_max=100_000)
@@ -426,7 +426,7 @@ def _ways_that_meet(of: Parts[Any]) -> int:
     return compared
 
 
-def test_a_picture_tells_all_that_the_future_depends_on() -> None:
+def test_equal_state_fingerprints_have_equal_successors() -> None:
     """Two ways that lead to the same picture of a core go on alike, for nodes, clients and members."""
     leases_, election_ = _one_lease(), _one_election(symmetric=False)
     search(leases_, states_max=100_000)
@@ -468,7 +468,7 @@ class _Numbers:
         return 0
 
 
-def test_the_way_to_a_violation_is_the_shortest() -> None:
+def test_counterexample_is_the_shortest_trace() -> None:
     """The way that is told is one of the shortest, choice by choice from the first state."""
     found = search(_Numbers(), states_max=100)
 
@@ -512,7 +512,7 @@ def test_the_command_prints_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     assert [line.split()[-1] for line in lines[-2:]] == ["stopped", "stopped"]
 
 
-def test_the_command_tells_a_violation(capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_reports_a_violation(capsys: pytest.CaptureFixture[str]) -> None:
     """A violation is told choice by choice, and the exit code is that of safety."""
     with patch.object(Acquire, "_start", _started_beside):
         code = command.main(["--world", "cancel", "--states-max", "1000"])
@@ -528,7 +528,7 @@ def test_the_command_tells_a_violation(capsys: pytest.CaptureFixture[str]) -> No
         (["--world", "flat"], "invalid choice: 'flat'"),
     ],
 )
-def test_the_command_refuses_what_it_does_not_know(
+def test_command_refuses_unknown_arguments(
     argv: list[str], said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A wrong argument gets an error that says what is allowed."""

@@ -33,7 +33,7 @@ GENEROUS = Mutant(
 )
 
 
-def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
+def test_every_planted_bug_applies_and_has_a_unique_name() -> None:
     """No patch is left behind by a change of the code that it patches, and the table has a line for each bug."""
     modules = (
         lease_bugs,
@@ -56,7 +56,7 @@ def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
     assert (fitting, sorted(set(names)), len(names) >= 45) == (names, sorted(names), True)
 
 
-def test_a_bug_is_in_every_module_that_imported_the_function_and_then_in_none() -> None:
+def test_bug_is_patched_into_and_out_of_every_importing_module() -> None:
     """The function keeps its identity, so who holds it has the bug too, for as long as it is planted."""
     held_elsewhere = quorum.majority
     four = frozenset({1, 2, 3, 4})
@@ -66,7 +66,7 @@ def test_a_bug_is_in_every_module_that_imported_the_function_and_then_in_none() 
     assert (during, held_elsewhere(four), quorum.majority is held_elsewhere) == (2, 3, True)
 
 
-def test_a_bug_comes_out_again_when_the_run_fails() -> None:
+def test_bug_is_removed_when_the_run_fails() -> None:
     """What is raised with a bug planted does not leave it there."""
     with pytest.raises(RuntimeError), planted(GENEROUS):
         raise RuntimeError
@@ -85,7 +85,7 @@ def test_a_bug_comes_out_again_when_the_run_fails() -> None:
         (QUORUM, "len(voters) // 2 + 1", "is no Python"),
     ],
 )
-def test_a_patch_that_does_not_fit_says_so(where: str, old: str, why: str) -> None:
+def test_patch_that_does_not_apply_is_reported(where: str, old: str, why: str) -> None:
     """A bug that would be planted nowhere is an error, not a bug that nobody noticed."""
     with pytest.raises(DoesNotApply, match=why):
         codes(Mutant(name="n", breaks="b", edits=(Edit(where, old, "return return"),)))
@@ -98,7 +98,7 @@ def test_a_directed_test_that_is_not_there_is_an_error() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 4, 30, len(BUGS) - 1, len(BUGS), 10_000])
-def test_shares_take_turns_and_leave_out_no_bug(count: int) -> None:
+def test_rotating_subsets_cover_every_bug(count: int) -> None:
     """Each is of at most so many bugs, spread over the table; behind the last part comes the first again."""
     names = list(BUGS)
     parts = math.ceil(len(names) / count)
@@ -112,7 +112,7 @@ def test_shares_take_turns_and_leave_out_no_bug(count: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_bug_that_nobody_notices_fails_the_hunt(
+def test_undetected_bug_fails_the_run(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The table can say NOT CAUGHT, and the exit code with it."""
@@ -121,7 +121,7 @@ def test_a_bug_that_nobody_notices_fails_the_hunt(
         name="none at all",
         breaks="nothing",
         edits=(same,),
-        directed="sim/test_directed.py::test_a_bucket_is_that_of_the_bytes",
+        directed="sim/test_directed.py::test_bucket_is_the_crc32_of_the_name",
     )
     monkeypatch.setitem(BUGS, harmless.name, harmless)
 

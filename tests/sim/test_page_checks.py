@@ -39,7 +39,7 @@ def fits(checks: PageChecks, state: State, cursor: str, shown: str, following: s
         pytest.param("acdef", "cdef", "", False, id="over the limit"),
     ],
 )
-def test_a_second_page_goes_on_where_the_first_ended(
+def test_second_list_page_continues_after_the_first(
     held: str, shown: str, following: str, passes: bool
 ) -> None:
     """The first page showed a, of a, c and e."""
@@ -60,7 +60,7 @@ def test_a_second_page_goes_on_where_the_first_ended(
         pytest.param([1, 2], False, id="it ends early"),
     ],
 )
-def test_a_description_goes_on_where_its_first_page_ended(shown: list[int], passes: bool) -> None:
+def test_second_describe_page_continues_after_the_first(shown: list[int], passes: bool) -> None:
     """Two readers hold, two writers wait, and the first page showed one reader."""
     model, checks = Model(steps_max=500), PageChecks()
     model.version = CLAIMS_SINCE

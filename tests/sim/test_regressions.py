@@ -86,7 +86,7 @@ def alone() -> Replica:
     return Replica(config=config, raft=raft, table=LockTable(), applied=None, membership=first)
 
 
-def test_a_take_up_answered_after_the_lease_makes_no_handle() -> None:
+def test_offer_renewal_answered_after_lease_expiry_makes_no_handle() -> None:
     """If the renewal that accepts an offer is answered after the lease may have expired, the client asks again.
 
     Otherwise it reports holding a lock that the server has already granted to the next waiter.
@@ -223,7 +223,7 @@ def looker(leader: int, replica: Replica) -> Callable[[], None]:
     return look
 
 
-def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
+def test_lease_due_during_a_log_write_is_not_flagged_late() -> None:
     """The lease check allows for a slow log write, during which nothing is proposed. A lease that was late before it still is."""
     nodes, leader, conn, _ = with_lock(ttl_ms=1_000, count=1)
     nodes.run(900)
@@ -240,7 +240,7 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
         look()
 
 
-def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
+def test_lease_is_not_flagged_late_right_after_a_slow_write() -> None:
     """The next entry may not fit every Expire, so the check subtracts the duration of the slow write, and no more."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
     replica = nodes.replicas[leader]
@@ -283,7 +283,7 @@ def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
 
 
 @pytest.mark.parametrize("under_way_us", [0, 2_700_000])
-def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> None:
+def test_keep_alive_of_a_dead_client_may_still_be_in_flight(under_way_us: int) -> None:
     """A forwarded keep-alive can arrive seconds after its client died. The check counts the lease from its arrival."""
     world, held = World(0), Mock(resource="r", token=TOKEN)
     network = Network(world, NetworkFaults(delay_min_us=under_way_us, delay_max_us=under_way_us, tail=0))  # fmt: skip
@@ -314,7 +314,7 @@ def test_an_answer_about_members_may_come_through_a_follower() -> None:
 
 
 @pytest.mark.parametrize(("voters", "settled"), [((1, 2), True), ((1, 2, 3), False)])
-def test_the_term_of_a_removed_node_unsettles_nobody(
+def test_higher_term_of_a_removed_node_counts_as_settled(
     voters: tuple[int, ...], settled: bool
 ) -> None:
     """A node that never learned of its removal may reach a higher term. Members ignore it, so the cluster counts as settled."""

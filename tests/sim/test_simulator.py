@@ -27,7 +27,7 @@ SEEDS = (
     "    print(result.trace_hash)"
 )
 REPEATED = {"everything", "versions"}
-"""The profiles that `test_a_seed_decides_a_run` runs and checks anyway."""
+"""The profiles that `test_same_seed_gives_the_same_run` runs and checks anyway."""
 BY_HASH = (
     "import sys; from tests.verification.mutants.planting import Edit, Mutant, planted\n"
     "edit = Edit('tests.verification.sim.world.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
@@ -53,7 +53,7 @@ def traces(script: str, hash_seed: str, *profiles: str) -> list[str]:
 
 @pytest.mark.parametrize("profile", sorted(PROFILES.keys() - REPEATED))
 @pytest.mark.slow
-def test_a_seed_breaks_no_promise(profile: str) -> None:
+def test_seed_violates_no_invariant(profile: str) -> None:
     """A run of each profile ends without a violation, and drains."""
     result = run_seed(26, profile)
 
@@ -68,7 +68,7 @@ def test_a_run_that_grants_nothing_has_not_passed(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.slow
-def test_a_seed_decides_a_run() -> None:
+def test_same_seed_gives_the_same_run() -> None:
     """One seed gives one trace, also the second time in a process, whatever the hash seed of the process."""
     one, again = traces(SEEDS, "0", "everything", "everything")
     other, versions = traces(SEEDS, "1", "everything", "versions")
@@ -83,7 +83,7 @@ def test_an_order_that_depends_on_hashes_changes_the_trace() -> None:
     assert traces(BY_HASH, "1", "default") != traces(BY_HASH, "4242", "default")
 
 
-def test_a_part_of_the_world_draws_for_itself() -> None:
+def test_random_streams_are_independent() -> None:
     """What one stream of a seed draws does not depend on what another one drew."""
     one, other = World(3), World(3)
     other.stream("network").random()
@@ -120,7 +120,7 @@ def test_shrinking_stops_at_its_bound() -> None:
     assert runs == 4
 
 
-def test_a_ledger_goes_on_where_it_was_cut_off(tmp_path: Path) -> None:
+def test_interrupted_run_resumes_from_its_ledger(tmp_path: Path) -> None:
     """Lines of this source and profile are known again; half a line at the end is not, and spoils no later one."""
     path = tmp_path / "ledger"
     line = {"failure": "", "situations": {}}
@@ -139,7 +139,7 @@ def test_a_ledger_goes_on_where_it_was_cut_off(tmp_path: Path) -> None:
     assert (sorted(again.done), json.loads(last)["seed"], found) == ([1, 2, 3], 3, [[], []])
 
 
-def test_a_situation_that_was_not_met_is_named() -> None:
+def test_uncovered_situation_is_reported() -> None:
     """The totals of several runs say how often, in how many runs, and what is missing."""
     one, two = SITUATIONS[0], SITUATIONS[1]
     counts, seeds = total([{one: 2}, {one: 1, two: 4}])

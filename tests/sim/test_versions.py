@@ -111,7 +111,7 @@ def test_keys_are_refused_until_the_last_node_supports_them():
     assert model.state.keys.revision > 1
 
 
-def test_a_node_may_go_back_before_the_switch() -> None:
+def test_node_can_be_downgraded_before_the_version_switch() -> None:
     """Nothing of the next version is in its log; the others wait for it again."""
     upgrade = Upgrade(1, 2)
     upgrade.run(2)
@@ -126,7 +126,7 @@ def test_a_node_may_go_back_before_the_switch() -> None:
 
 
 @pytest.mark.parametrize("compacted", [False, True])
-def test_a_node_that_went_back_after_the_switch_ends_and_says_why(compacted: bool) -> None:
+def test_node_downgraded_after_the_version_switch_exits_with_a_reason(compacted: bool) -> None:
     """From its log it ends when the command is applied; from a snapshot it does not even start. The next build goes on."""
     upgrade = Upgrade(1, 2, 3)
     upgrade.run(3)
@@ -152,7 +152,7 @@ def test_a_node_that_went_back_after_the_switch_ends_and_says_why(compacted: boo
     )
 
 
-def test_everything_mixes_builds_in_a_share_of_its_seeds() -> None:
+def test_everything_profile_mixes_builds_in_some_seeds() -> None:
     """About a quarter of them, with each kind of change; the others draw none."""
     setups = [draw("everything", World(seed).stream("setup")) for seed in range(80)]
     mixed = [setup for setup in setups if setup.next_build]
@@ -162,7 +162,7 @@ def test_everything_mixes_builds_in_a_share_of_its_seeds() -> None:
     assert (10 <= len(mixed) <= 30, kinds, elsewhere) == (True, set(VERSION_FAULTS), set())
 
 
-def test_a_run_of_mixed_builds_meets_the_switch() -> None:
+def test_mixed_build_run_reaches_the_version_switch() -> None:
     """The profile is about what its name says: most of its seeds switch, under faults."""
     seen = [run_seed(seed, "versions").situations for seed in (26, 30)]
 

@@ -93,7 +93,7 @@ def test_forged_small_files_are_opened_or_refused(body: bytes, whole: bool) -> N
         start(FILES | {name: data + crc32c(data).to_bytes(4, "big") if whole else data})
 
 
-def test_a_start_takes_memory_in_proportion() -> None:
+def test_startup_memory_is_proportional_to_input_size() -> None:
     """Sizes that lie, in every u32 of the directory, make a start take no more than a few times what is on the disk."""
     worst = 0
     tracemalloc.start()

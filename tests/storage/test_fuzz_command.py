@@ -48,7 +48,7 @@ KEPT = Corpus(Path(__file__).parent / "corpus")
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_every_kept_input_is_taken_or_refused_as_documented(name: str) -> None:
+def test_corpus_inputs_are_accepted_or_refused_as_documented(name: str) -> None:
     """One input of each kind that a long run has met, the larger ones measured."""
     kept = KEPT.inputs(name)
 
@@ -104,14 +104,14 @@ def test_the_seeds_are_accepted(name):
     ] == []
 
 
-def test_a_seed_is_a_run() -> None:
+def test_same_seed_gives_the_same_inputs() -> None:
     """The same seed and corpus give the same inputs, and another seed gives others."""
     runs = [run_batch(Batch("request", seed, 0, 300)).kinds for seed in (1, 1, 2)]
 
     assert (runs[0] == runs[1], runs[0] == runs[2]) == (True, False)
 
 
-def test_an_input_is_small_at_each_step(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutated_input_is_bounded_at_each_step(monkeypatch: pytest.MonkeyPatch) -> None:
     """A thousand copies, again and again: the third time over, it would be gigabytes before it is cut."""
     mutator = Mutator(random.Random(1))
     sizes: list[int] = []
@@ -145,7 +145,7 @@ def test_the_kept_corpus_is_small() -> None:
     [[float("inf"), "", "", "", False], ["7", "", "", "", False], [7, None, "", "", False], [7, "", "", "", 1],
      [0, "", "", "", False], [70_000, "", "", "", False], [1, "", "", False]],
 )  # fmt: skip
-def test_a_member_is_of_the_right_types_or_bad(member: list[Any]) -> None:
+def test_member_with_wrong_field_types_is_a_bad_frame(member: list[Any]) -> None:
     """A member is an integer, three strings and a bool. Nothing is coerced, and infinity raises no OverflowError."""
     with pytest.raises(BadFrame, match="not a membership"):
         decode_membership(msgpack.packb([member]))
@@ -155,7 +155,7 @@ def test_a_member_is_of_the_right_types_or_bad(member: list[Any]) -> None:
 @pytest.mark.parametrize(
     "request_", [b"\x94\x0c\x01%s\x00\xc2", b"\x93\x08\x01%s\x00", b"\x92%s\x00\x01"]
 )
-def test_a_nest_in_a_request_is_refused(request_: bytes, depth: int) -> None:
+def test_deeply_nested_request_field_is_refused(request_: bytes, depth: int) -> None:
     """A field nested a thousand deep is an ordinary BadField.
 
     msgpack decodes deeper nesting than Python can repr, so quoting the value in the error would let a 1 kB frame crash
@@ -165,7 +165,7 @@ def test_a_nest_in_a_request_is_refused(request_: bytes, depth: int) -> None:
         check_request(codec.unpack(request_ % (b"\x91" * depth)))
 
 
-def test_a_member_stands_in_a_membership_once() -> None:
+def test_duplicate_member_id_is_refused() -> None:
     """Two of one id would count as one voter or as two, as it comes."""
     with pytest.raises(BadFrame, match="twice"):
         decode_membership(msgpack.packb([[1, "a", "b", "c", False]] * 2))
@@ -206,13 +206,13 @@ def test_a_long_first_frame_is_refused() -> None:
         ),
     ],
 )
-def test_a_configuration_that_is_none_is_told_in_a_line(text: str, problem: str) -> None:
+def test_invalid_configuration_gives_a_one_line_error(text: str, problem: str) -> None:
     """Huge numbers, deep nesting and keys with thousands of dots promptly give a ConfigError that names the file."""
     with pytest.raises(ConfigError, match=problem):
         parse(text.encode("latin-1"), where="here")
 
 
-def test_a_mark_before_the_text_is_passed_over() -> None:
+def test_byte_order_mark_is_ignored() -> None:
     """Windows' editors write one."""
     assert parse(b"\xef\xbb\xbfnode_id = 1\r\n", where="here") == {"node_id": 1}
 
@@ -229,13 +229,13 @@ def test_a_value_too_long_to_be_shown_is_not_shown(values: dict[str, Any]) -> No
 
 
 @pytest.mark.parametrize("results", [b"\x01", b"\x91\x90", b"\x92\x90\x01", b"\x92\x91\x90\x90"])
-def test_results_of_a_batch_are_a_pair_or_bad(results: bytes) -> None:
+def test_malformed_batch_results_are_a_bad_frame(results: bytes) -> None:
     """Malformed results raise BadFrame, so `audit verify` reports damage instead of a traceback."""
     with pytest.raises(BadFrame):
         decode_results(results, (), 1)
 
 
-def test_a_block_says_no_size_that_lz4_cannot_have() -> None:
+def test_block_with_an_impossible_lz4_size_is_damage() -> None:
     """A few bytes that claim to decompress to 128 MiB are damage, and nothing is allocated for them."""
     block = encode_block(b"abc")
     packed = block[16:]
@@ -246,7 +246,7 @@ def test_a_block_says_no_size_that_lz4_cannot_have() -> None:
         decode_block(forged, 0, file="x")
 
 
-def test_a_gap_holds_what_a_gap_says() -> None:
+def test_malformed_gap_marker_is_damage() -> None:
     """A gap that is not two indexes, a digest and a string is damage, even with a valid checksum."""
     forged = encode_gap(Gap("1", 9, bytes(32), "why"))  # type: ignore[arg-type]
     with pytest.raises(AuditDamaged, match="invalid gap marker"):
@@ -254,13 +254,13 @@ def test_a_gap_holds_what_a_gap_says() -> None:
 
 
 @pytest.mark.parametrize("data", [b"[" * 100_000, b'{"objects": 1}', b"9" * 5_000])
-def test_a_manifest_that_is_none_is_damage(data: bytes) -> None:
+def test_malformed_manifest_is_damage(data: bytes) -> None:
     """An invalid manifest is reported as damage, whichever exception the JSON parser raises."""
     with pytest.raises(AuditDamaged, match="not a valid manifest"):
         decode_manifest(data, file="manifests/day=2026-11-25.json")
 
 
-def test_a_vote_whose_number_has_no_next_is_not_whole() -> None:
+def test_vote_with_the_maximum_sequence_number_is_damage() -> None:
     """A vote whose sequence number cannot be incremented is damaged, even with a valid checksum.
 
     It could not be rewritten, so the start would end in a traceback instead of an error that names the file.
@@ -355,7 +355,7 @@ def test_a_planted_bug_is_found(bug: Any, name: str, problem: str, seen: str) ->
 # the command
 
 
-def test_it_prints_a_table_and_goes_on_from_its_ledger(
+def test_command_prints_a_table_and_resumes_from_its_ledger(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """What a ledger holds is not run again; the summary has the sums, and new kinds are kept."""
@@ -402,7 +402,7 @@ def test_half_a_line_of_a_ledger_is_dropped(tmp_path: Path) -> None:
     assert (progress.has(batch), ledger.read_text().count("\n")) == (True, 1)
 
 
-def test_batches_are_of_all_targets_in_turn() -> None:
+def test_batches_rotate_through_all_targets() -> None:
     """The numbers add up, and no batch is there twice."""
     made = list(batches(["a", "b", "c"], inputs=32_000, seed=1))
 
@@ -433,7 +433,7 @@ def test_bad_arguments_are_refused(
     assert (caught.value.code, arguments[0] in capsys.readouterr().err) == (2, True)
 
 
-def test_an_error_without_a_word_is_a_failure() -> None:
+def test_error_without_a_message_is_a_failure() -> None:
     """A refusal says what was wrong."""
 
     def run(_: bytes) -> None:

@@ -45,7 +45,7 @@ def expected(release: str) -> dict[str, Any]:
     return found
 
 
-def test_each_release_has_one() -> None:
+def test_each_release_has_a_golden_directory() -> None:
     """From the first one on; what follows would pass for want of directories."""
     assert {"v0.1", "version-1", "version-6"} <= set(RELEASES)
     assert [expected(f"version-{n}")["opens_to"]["version"] for n in (1, 6, 7)] == [1, 6, 7]
@@ -55,7 +55,7 @@ def test_each_release_has_one() -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_nobody_has_touched_it(release: str) -> None:
+def test_golden_directory_is_unmodified(release: str) -> None:
     """Each file is the one that the release wrote; none is missing, none was added."""
     assert files(GOLDEN / release / "data") == expected(release)["files"]
 
@@ -150,7 +150,7 @@ def test_replaying_the_log_reproduces_the_audit(release: str, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_it_goes_on(release: str, tmp_path: Path) -> None:
+def test_node_keeps_serving_from_a_golden_directory(release: str, tmp_path: Path) -> None:
     """The node leads in the next term, still has its locks, takes requests, and its audit stays one chain."""
     before = expected(release)["opens_to"]
     node = LoneNode(copy_of(GOLDEN / release / "data", tmp_path))

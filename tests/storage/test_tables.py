@@ -33,7 +33,7 @@ from tests.verification.storage_tables.recording import record
 
 @pytest.mark.parametrize(("table", "row"), rows())
 @pytest.mark.slow
-def test_no_case_of_a_row_is_wrong(table: str, row: str) -> None:
+def test_every_case_of_a_table_row_passes(table: str, row: str) -> None:
     """A sample of each row never gives a wrong state, a refusal that names no file, or a traceback.
 
     One such case: a process killed between writing and syncing the first copy of its vote has the newest vote only in
@@ -61,7 +61,7 @@ def test_only_the_last_unsealed_record_can_be_lost() -> None:
 
 
 @pytest.mark.slow
-def test_the_command_prints_tables_and_ends_well(capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_prints_tables_and_succeeds(capsys: pytest.CaptureFixture[str]) -> None:
     """Exit code 0, and every table and row stands in what is printed."""
     code = main(["--share", "20000"])
 
@@ -164,7 +164,7 @@ def test_the_cases_of_a_row_are_shared_out_without_a_gap() -> None:
 
 
 @pytest.mark.parametrize(("offset", "size"), [(0, 1), (500, 13), (511, 514), (100, 9_000), (0, 0)])
-def test_a_write_is_parted_at_its_sectors(offset: int, size: int) -> None:
+def test_write_is_split_at_sector_boundaries(offset: int, size: int) -> None:
     """The parts are the whole write, in order, cut only at the borders of sectors, and not many."""
     parts = sector_parts(offset, size)
 

@@ -269,7 +269,7 @@ def test_the_product_imports_neither_its_tests_nor_the_fixture() -> None:
     ] == []
 
 
-def test_the_checks_see_what_is_wrong() -> None:
+def test_layering_checks_detect_violations() -> None:
     """The rules fail on a source that breaks them, also inside a function."""
     bad = "def f():\n    import time\n    from raftlock.storage import Store\n"
 

@@ -45,7 +45,7 @@ async def test_claims_need_one_placement_key(shards, via):
     assert "placement keys" in refused["detail"]
 
 
-async def test_the_names_shard_judges_the_caller_and_not_the_node(shards, via):
+async def test_owning_shard_authorizes_the_caller_not_the_routing_node(shards, via):
     own, other = shards.name_on(1, "carol/a"), shards.name_on(1, "billing/a")
 
     await via(0, None).hold(own)

@@ -28,7 +28,7 @@ def follow(site, html, link_id):
     return site.ask("/web/view" + unescape(re.search(f'id="{link_id}" href="(.*?)"', html)[1]))[2]
 
 
-def test_the_frame_is_locked_down_and_says_nothing_of_the_cluster(site):
+def test_page_shell_is_locked_down_and_has_no_cluster_data(site):
     status, headers, html = site.ask("/", who=None, headers={"X-Raftlock-Page": None})
 
     policy = headers["Content-Security-Policy"]

@@ -50,7 +50,7 @@ def start(program, name, cluster):
 
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name != FAILOVER])
-def test_passes(program, name, cluster):
+def test_go_concurrency_test_passes(program, name, cluster):
     with start(program, name, cluster) as process:
         output, _ = process.communicate(timeout=TIMEOUT_S)
     assert f"--- PASS: {name}" in output

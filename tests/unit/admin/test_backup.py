@@ -85,7 +85,7 @@ def test_the_golden_backup_is_restored():
     assert (BACKUP.longest_ttl_ms, table.lock_count, table.size) == (600_000, 0, table.keys.size)
 
 
-def test_the_bytes_are_those_of_the_description():
+def test_bytes_match_the_documented_format():
     body = GOLDEN[28:-32]
     described = (Path(backups.__file__).parent / "FORMAT.md").read_text().split("## Body")[1]
     names = [line.split("`")[1] for line in described.splitlines() if line.startswith("| `")]
@@ -103,7 +103,7 @@ def test_every_changed_byte_and_every_truncation_is_refused():
             decode(GOLDEN[:at])
 
 
-def test_a_newer_node_s_additions_are_not_dropped():
+def test_fields_added_by_a_newer_node_are_not_dropped():
     values = {k: v for k, v in asdict(BACKUP).items() if k not in ("settings", "keys")}
     with pytest.raises(BadBackup, match="unknown field `roles`"):
         from_pages([(values | {"roles": 1}, BACKUP.settings, [])])
@@ -256,7 +256,7 @@ class Scripted:
 EXPIRED = (Status.REFUSED, "expired", "the leader has changed")
 
 
-def test_a_backup_begins_again_without_its_earlier_pages():
+def test_restarted_backup_discards_its_earlier_pages():
     pages = [(Status.OK, {}, {}, [key], 1, 2, cursor) for key, cursor in ("ax", "by", ("c", ""))]
 
     assert Scripted(pages[0], EXPIRED, *pages[1:]).read().keys == ["b", "c"]

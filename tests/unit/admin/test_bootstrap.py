@@ -15,7 +15,7 @@ from raftlock_wire.membership import Member, cluster_id_of, membership
 
 
 @pytest.mark.parametrize("known", [False, True], ids=["new", "repeated"])
-def test_nodes_that_send_clients_to_one_address_make_no_cluster(
+def test_nodes_with_the_same_client_address_are_refused(
     monkeypatch: pytest.MonkeyPatch, known: bool
 ) -> None:
     """Each would tell clients that the leader is at 127.0.0.1. A cluster that was made so is left as it is."""
@@ -84,7 +84,7 @@ def test_a_new_cluster_keeps_unshipped_records_and_an_existing_one_keeps_its_cho
 
 
 @pytest.mark.parametrize("answer", [b"\x00\x00\x00\x02\x91\x01", b""])
-def test_a_wrong_port_of_a_node_is_called_so(answer: bytes) -> None:
+def test_wrong_node_port_is_reported(answer: bytes) -> None:
     """Its client port answers in its own way, and that for HTTP hangs up: neither is the port that members use."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 

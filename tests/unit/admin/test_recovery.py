@@ -115,7 +115,7 @@ def opened(disk: SimDisk) -> tuple[Recovered, LockTable]:
 
 
 @given(seed=st.integers(0, 50), snapshot=st.sampled_from([0, 1, 30, LENGTH]))
-def test_nothing_old_is_held_and_all_tokens_are_new(seed: int, snapshot: int) -> None:
+def test_recover_drops_old_locks_and_issues_larger_tokens(seed: int, snapshot: int) -> None:
     """From a log, a snapshot or both: the state goes on, and the first entry ends all that was held in it (T2)."""
     log = entries(seed)
     before = applied(log)
@@ -131,7 +131,7 @@ def test_nothing_old_is_held_and_all_tokens_are_new(seed: int, snapshot: int) ->
     assert table.settings == before.settings
 
 
-def test_it_is_another_cluster_of_this_node_alone() -> None:
+def test_recover_creates_a_new_single_node_cluster() -> None:
     """The old members take no part, also this node's own old directory; what was chosen at the bootstrap stays."""
     found, _ = opened(recovered(old_disk(entries(1))))
     assert found.first_membership is not None
@@ -145,7 +145,7 @@ def test_it_is_another_cluster_of_this_node_alone() -> None:
     assert found.snapshot.membership == found.first_membership.encode()
 
 
-def test_acquires_are_refused_for_as_long_as_was_said() -> None:
+def test_acquires_are_refused_for_the_requested_wait() -> None:
     """On the lease clock, which goes on from the old one."""
     _, table = opened(recovered(old_disk(entries(1))))
     at_us, answers = table.stamp_us, []
@@ -170,7 +170,7 @@ def holding(ttl_ms: int) -> SimDisk:
     return old_disk([Entry(Index(1), Term(1), EntryKind.BATCH, 1, NOW_US, data)])
 
 
-def test_old_grants_last_as_long_as_was_said() -> None:
+def test_wait_covers_the_stated_lifetime_of_old_grants() -> None:
     """From the moment when the old nodes stopped, or from now."""
     old, minute_us = read_old(holding(60_000)), 60_000_000
     now_us = NOW_US + 50_000_000
@@ -185,7 +185,7 @@ def test_old_grants_last_as_long_as_was_said() -> None:
     assert (waits, late) == ([minute_us, minute_us, 10_000_000], 0)
 
 
-def test_the_wait_of_an_earlier_new_life_goes_on() -> None:
+def test_wait_of_an_earlier_recovery_carries_over() -> None:
     """Whose leases it waits for is not in its own state any more."""
     old = read_old(recovered(old_disk(entries(1)), refuse_us=REFUSE_US))
     now_us = NOW_US + 20_000_000
@@ -198,7 +198,7 @@ def test_the_wait_of_an_earlier_new_life_goes_on() -> None:
 
 
 @pytest.mark.parametrize(("refuse_us", "accepted"), [(0, False), (None, True)])
-def test_the_audit_tells_an_overlap_from_old_grants_that_are_over(
+def test_audit_distinguishes_accepted_overlap_from_expired_grants(
     refuse_us: int | None, *, accepted: bool
 ) -> None:
     """Both grant at once, and only one of them lets two hold a lock."""
@@ -219,7 +219,7 @@ def test_a_longest_ttl_that_the_old_state_contradicts_is_refused(
         refuse_for_us(old, longest_us=longest_s * 1_000_000, stopped_us=None, now_us=NOW_US)
 
 
-def test_a_time_of_the_end_that_the_old_log_contradicts_is_refused() -> None:
+def test_stop_time_that_the_old_log_contradicts_is_refused() -> None:
     """Mostly it is a time of another zone: hours would be missing from the wait."""
     old = read_old(holding(60_000))
 
@@ -227,14 +227,14 @@ def test_a_time_of_the_end_that_the_old_log_contradicts_is_refused() -> None:
         refuse_for_us(old, longest_us=60_000_000, stopped_us=NOW_US - 1, now_us=NOW_US + 1)
 
 
-def test_a_floor_is_below_all_tokens() -> None:
+def test_tokens_start_above_the_token_floor() -> None:
     """For resources that have seen tokens which this node never did."""
     _, table = opened(recovered(old_disk(entries(1)), token_floor=NOW_US + 5))
 
     assert table.token == NOW_US + 5
 
 
-def test_tokens_are_new_also_where_this_node_was_behind() -> None:
+def test_tokens_are_larger_even_if_the_node_was_behind() -> None:
     """A floor had put them above the wall clock, and the others gave some after this node's last entry (T1)."""
     log = entries(1)
     floor = pack([("", "", (int(Op.NEW_LIFE), 0, 2 * NOW_US, 0))])
@@ -252,7 +252,7 @@ def test_a_clock_that_is_behind_is_refused() -> None:
         recovered(old_disk(log), wall_us=log[-1].wall_us - 1_000_000)
 
 
-def test_a_clock_that_was_ahead_keeps_nobody_from_a_new_life() -> None:
+def test_recover_succeeds_after_clock_was_ahead() -> None:
     """A leader that began with a clock of next year leaves its time in the log: what is refused names the way out."""
     log = entries(1)
     now_us = log[-1].wall_us - 365 * 86_400_000_000
@@ -271,7 +271,7 @@ def test_a_clock_that_was_ahead_keeps_nobody_from_a_new_life() -> None:
     assert table.lock_count == 0
 
 
-def test_a_node_that_never_served_has_nothing_to_go_on_with() -> None:
+def test_recover_refuses_a_node_that_never_served() -> None:
     """It says what to do instead."""
     with pytest.raises(CannotRecover, match="use `raftlock bootstrap` to create a new one"):
         read_old(old_disk([]))
@@ -307,7 +307,7 @@ def test_a_crash_leaves_no_node_with_old_locks() -> None:
     assert node.cluster_id is not None
 
 
-def test_a_later_build_s_state_is_refused_in_words() -> None:
+def test_state_of_a_newer_build_is_refused_with_a_message() -> None:
     """The one who types this is told which build reads it (decision 7)."""
     log = entries(1)
     later = pack([("", "", (int(Op.SET_VERSION), 0, 99))])
@@ -317,7 +317,7 @@ def test_a_later_build_s_state_is_refused_in_words() -> None:
         read_old(old_disk(log))
 
 
-def test_an_identity_that_cannot_be_read_is_an_error_of_the_disk() -> None:
+def test_unreadable_identity_is_a_disk_error() -> None:
     """The files are the node's user's."""
     disk = old_disk(entries(1))
     disk.fail_once("pread", errno.EACCES)

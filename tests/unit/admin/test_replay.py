@@ -85,13 +85,13 @@ def restored(data: Path, moment: Moment) -> LockTable:
 
 
 @given(index=st.integers(1, LENGTH))
-def test_the_digest_at_an_index_is_the_live_tables(data: Path, index: int) -> None:
+def test_replayed_digest_matches_the_live_table_at_each_index(data: Path, index: int) -> None:
     """From nothing, by the records alone, at every index."""
     assert restored(data, Moment(index=index)).digest() == digests()[index]
 
 
 @given(index=st.integers(SNAPSHOT, LENGTH))
-def test_a_snapshot_and_the_records_behind_it_give_the_same(cut: Path, index: int) -> None:
+def test_replay_from_a_snapshot_gives_the_same_table(cut: Path, index: int) -> None:
     """Where older records are gone, the snapshot stands for them."""
     assert restored(cut, Moment(index=index)).digest() == digests()[index]
 
@@ -107,7 +107,7 @@ def test_a_snapshot_is_read_while_its_node_adds_an_increment(cut: Path, tmp_path
 
 
 @given(wall_us=st.integers(0, 2_000 * LENGTH))
-def test_a_time_is_the_last_entry_that_is_not_later(data: Path, wall_us: int) -> None:
+def test_time_selects_the_last_entry_at_or_before_it(data: Path, wall_us: int) -> None:
     """Entries are 2,000 µs apart, the first but one at 2,000."""
     last = max(e[0] for e in random_log(1, LENGTH, sizes=False) if e[2] <= wall_us)
 
@@ -115,7 +115,7 @@ def test_a_time_is_the_last_entry_that_is_not_later(data: Path, wall_us: int) ->
 
 
 @given(indexes=st.lists(st.integers(1, LENGTH), min_size=2, max_size=4).map(sorted))
-def test_a_table_goes_on_through_time(data: Path, indexes: list[int]) -> None:
+def test_replay_advances_incrementally(data: Path, indexes: list[int]) -> None:
     """One table taken from moment to moment is at each the live one."""
     past = Replay(data)
     past.begin(Moment(index=indexes[0]))
@@ -127,7 +127,7 @@ def test_a_table_goes_on_through_time(data: Path, indexes: list[int]) -> None:
     assert found == [digests()[index] for index in indexes]
 
 
-def test_what_is_saved_is_a_snapshot(data: Path, tmp_path: Path) -> None:
+def test_saved_table_is_a_snapshot(data: Path, tmp_path: Path) -> None:
     """What --out gets loads again, to the same digest."""
     past = Replay(data)
     past.begin(Moment(index=200))
@@ -147,13 +147,13 @@ def test_what_is_saved_is_a_snapshot(data: Path, tmp_path: Path) -> None:
     ],
     ids=str,
 )
-def test_what_cannot_be_had_is_said(cut: Path, moment: Moment, says: str) -> None:
+def test_unavailable_moment_is_reported(cut: Path, moment: Moment, says: str) -> None:
     """Before the oldest state, and behind the last record."""
     with pytest.raises(CannotRestore, match=says):
         restored(cut, moment)
 
 
-def test_a_hole_on_the_way_is_named(data: Path, tmp_path: Path) -> None:
+def test_gap_in_the_records_is_reported(data: Path, tmp_path: Path) -> None:
     """A missing segment ends it: a state over a hole would be made up."""
     (tmp_path / "audit").mkdir()
     files = sorted((data / "audit").iterdir())
@@ -167,7 +167,7 @@ def test_a_hole_on_the_way_is_named(data: Path, tmp_path: Path) -> None:
         restored(tmp_path, Moment(index=LENGTH))
 
 
-def test_a_time_behind_damaged_records_cannot_be_had(data: Path, tmp_path: Path) -> None:
+def test_moment_after_damaged_records_is_unavailable(data: Path, tmp_path: Path) -> None:
     """The newest ones stand in a file of their own. Without them an older table would pass for that of now."""
     shutil.copytree(data, tmp_path, dirs_exist_ok=True)
     (tmp_path / "audit" / PENDING).write_bytes(b"torn")
@@ -180,7 +180,7 @@ def test_a_time_behind_damaged_records_cannot_be_had(data: Path, tmp_path: Path)
     assert before == digests()[last]
 
 
-def test_changes_are_those_of_the_two_tables(data: Path) -> None:
+def test_diff_matches_the_two_tables(data: Path) -> None:
     """Between any two moments: a lock is named exactly if its token, state, lease or waiters differ."""
     for first, last in ((1, 60), (60, 61), (100, 299), (200, 200)):
         tables = [restored(data, Moment(index=i)) for i in (first, last)]

@@ -74,7 +74,7 @@ def test_the_golden_backup_is_restored():
     assert [shard.longest_ttl_ms for shard in SET.shards] == [60_000, 600_000]
 
 
-def test_the_bytes_are_those_of_the_description():
+def test_bytes_match_the_documented_format():
     described = (Path(backups.__file__).parent / "FORMAT.md").read_text().partition("## Body")[2]
     names = [line.split("`")[1] for line in described.splitlines() if line.startswith("| `")]
     body = unpack(GOLDEN[28:-32])

@@ -68,7 +68,7 @@ async def test_an_open_loop_releases_long_leases_that_a_soak_would_take_for_a_le
     assert len(node.sent(Op.RELEASE)) == len(node.sent(Op.ACQUIRE)) > 0
 
 
-async def test_a_roaming_session_repeats_at_the_next_node_what_had_no_answer() -> None:
+async def test_roaming_session_retries_unanswered_requests_on_the_next_node() -> None:
     session = RoamingSession(0, 3, tally := OpenTally())
     async with Silent().serving() as old, (node := GrantingNode()).serving() as new:
         await session.move_to(old)
@@ -95,7 +95,9 @@ async def test_the_mix_reports_wrong_reads() -> None:
     assert set(tally.statuses) == {"GET OK", "CHECK OK"}
 
 
-async def test_new_names_come_and_locks_of_any_age_go(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_load_acquires_new_names_and_releases_locks_of_any_age(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     frames: list[list[Any]] = []
     holder, tokens = Holder(HeldLocks(100, ttl_s=9), 4, OpenTally()), itertools.count(1)
     monkeypatch.setattr(holder, "send", frames.append)
@@ -123,7 +125,9 @@ async def test_new_names_come_and_locks_of_any_age_go(monkeypatch: pytest.Monkey
     assert min(ages) < 20 < 600 < max(ages)
 
 
-async def test_a_turnover_has_random_names_and_mixed_terms(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_turnover_load_has_random_names_and_mixed_ttls(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     holder, sent = Holder(HeldLocks(4_000, ttl_s=50_000), 4_000, OpenTally()), list[Any]()
     monkeypatch.setattr(holder, "send", sent.extend)
 

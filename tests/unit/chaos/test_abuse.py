@@ -32,7 +32,7 @@ def test_a_percentile_is_a_value_that_was_measured(share: float, expected: float
     assert percentile([float(n) for n in range(100, 0, -1)], share) == expected
 
 
-def test_a_call_counts_where_it_was_due() -> None:
+def test_call_counts_in_the_phase_in_which_it_was_due() -> None:
     """One that was due in a stall belongs to it, however late it was answered; failures are counted by their kind."""
     phase = Phase("random bytes", 10.0, 20.0, Usage(60.0, 40))
     samples = [
@@ -56,7 +56,7 @@ def test_a_call_counts_where_it_was_due() -> None:
         (Usage(60.0), ["answered"], ("node 2 ended",), "node 2 ended"),
     ],
 )
-def test_what_is_judged_is_no_time(
+def test_phase_fails_on_wrong_answers_memory_starvation_or_crash(
     usage: Usage, outcomes: list[str], ended: tuple[str, ...], problem: str
 ) -> None:
     """A wrong answer, memory, nobody served, a node that ended: each fails a phase."""
@@ -111,7 +111,7 @@ def test_table_page_and_json_say_the_same() -> None:
 # known to be bad
 
 
-def test_undecided_is_no_finding() -> None:
+def test_undecided_check_does_not_count_as_detection() -> None:
     """A bug counts as found when a check says what is wrong, not when it gave up or a node stopped."""
     place = Path("x")
     nothing = found_in(
@@ -122,7 +122,7 @@ def test_undecided_is_no_finding() -> None:
     assert (nothing.by, found.by, found.first) == ((), ("no two holders",), "for 9 ms")
 
 
-def test_each_known_bug_can_be_planted_under_faults_that_there_are(tmp_path: Path) -> None:
+def test_each_known_bug_names_existing_faults(tmp_path: Path) -> None:
     """The product changes, and its bugs must follow."""
     places = Loopback([1, 2, 3])
     nemesis = Nemesis(places, Nodes(places, tmp_path), lambda: 1)  # type: ignore[arg-type]

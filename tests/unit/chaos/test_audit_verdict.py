@@ -36,7 +36,7 @@ def test_a_planted_record_is_found_by_the_comparison_alone(
         (Struck(faults={FIRST_FAULT: 1}, store_outages=1), ["shipper", "outage"]),
     ],
 )
-def test_a_run_that_broke_nothing_is_too_little(struck: Struck, missing: list[str]) -> None:
+def test_run_without_enough_faults_fails(struck: Struck, missing: list[str]) -> None:
     """A leader and a shipper must have been killed, and the store away for as long as was asked."""
     found = too_little(struck)
 

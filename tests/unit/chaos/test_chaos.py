@@ -100,7 +100,7 @@ def test_a_holder_whose_lock_was_forced_away_may_be_refused(tmp_path: Path) -> N
 # verdicts
 
 
-def test_two_holders_that_both_believe_are_found() -> None:
+def test_overlapping_holders_are_found() -> None:
     """The first counts on its lock until after the second was told that it has it."""
     events = held("a", 5, 0, 50) + held("b", 6, 30, 90)
     ops = operations(sorted(events, key=lambda e: e["time_ns"]))
@@ -108,7 +108,7 @@ def test_two_holders_that_both_believe_are_found() -> None:
     assert [p.split(":")[0] for p in no_two_believe(ops)] == ["for 19.0 ms both of these held it"]
 
 
-def test_one_after_the_other_is_no_violation() -> None:
+def test_sequential_holders_are_no_violation() -> None:
     """Nor is a holder who was deprived by force, and counted on the lock until he heard of it."""
     one_by_one = held("a", 5, 0, 29) + held("b", 6, 30, 90)
     forced = [
@@ -147,7 +147,7 @@ def test_the_longest_gap_is_between_two_answers() -> None:
     assert longest_gap(ops) == (1.501, 1_000_000)
 
 
-def test_a_run_that_tried_too_little_has_not_passed(tmp_path: Path) -> None:
+def test_run_with_too_few_operations_fails(tmp_path: Path) -> None:
     """Nothing violated by nothing done is no proof."""
     checks, _ = all_checks(held("a", 5, 0, 10), tmp_path, node_problems=[], afterwards=[], faults=0)
 
@@ -304,7 +304,7 @@ def test_a_node_that_listens_has_not_refused_to_start(tmp_path: Path) -> None:
     assert not nodes.refuses_to_start(1)
 
 
-def test_what_was_damaged_is_not_put_back_into_another_directory(tmp_path: Path) -> None:
+def test_damaged_file_is_not_restored_into_another_directory(tmp_path: Path) -> None:
     """A node that is replaced meanwhile begins anew."""
     nodes = sleepers(tmp_path)
     nodes.stop()
@@ -326,6 +326,6 @@ def test_what_was_damaged_is_not_put_back_into_another_directory(tmp_path: Path)
         ({"a": 1, "b": 3}, ["b is held under 3, and was acknowledged as free"]),
     ],
 )
-def test_a_table_has_what_was_acknowledged(table: dict[str, int], found: list[str]) -> None:
+def test_table_must_match_acknowledged_operations(table: dict[str, int], found: list[str]) -> None:
     """Nothing lost, nothing granted again, nothing back from its release. What got no answer may be there or not."""
     assert Book(held={"a": 1}, unsure=["unsure"]).differences(table) == found

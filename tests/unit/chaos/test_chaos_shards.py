@@ -62,7 +62,7 @@ def test_a_watch_is_compared_only_with_those_of_its_shard(tmp_path, shard, passe
         (0, {"status": "BAD_REQUEST"}, "undecided: only 1 ref"),
     ],
 )
-def test_a_stray_must_be_refused(refusals, last, problem):
+def test_request_to_the_wrong_shard_must_be_refused(refusals, last, problem):
     answers = [*[{"status": "BAD_REQUEST"}] * refusals, last]
     events = [
         one
@@ -75,7 +75,7 @@ def test_a_stray_must_be_refused(refusals, last, problem):
     assert [found[: len(problem)] for found in foreign.problems] == ([problem] if problem else [])
 
 
-def test_what_went_wrong_in_an_outage_fails_the_run():
+def test_problems_during_an_outage_fail_the_run():
     outages = [shards.Outage(Fault("down", "", 0, 1), found) for found in ([], ["no grant"])]
 
     alone, _ = shards.checks([], outages)

@@ -42,7 +42,7 @@ def test_a_lock_that_a_command_left_to_its_ttl_may_still_be_held(
     ]  # fmt: skip
 
 
-async def test_a_lock_that_is_over_when_its_answer_is_read_was_promised_nothing() -> None:
+async def test_lock_lost_before_its_answer_is_read_has_no_deadline() -> None:
     """The time of the reading is no deadline: another client may rightly have had the lock before it."""
     node = FakeNode()
     async with AsyncClient([node.endpoint]) as client:

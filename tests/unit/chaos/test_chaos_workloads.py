@@ -19,7 +19,7 @@ from tests.verification.linearizability import Outcome, check_history, operation
 
 
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_a_workload_that_did_nothing_has_tried_too_little(name, tmp_path):
+def test_idle_workload_fails_for_too_few_operations(name, tmp_path):
     found = WORKLOADS[name](Records([], [], tmp_path))
 
     assert found.tried
@@ -309,7 +309,7 @@ def test_watchers_may_start_late_resume_and_be_reset(tmp_path):
         (changed(5, kind="granted", offer=False), "does not follow"),
     ],
 )
-def test_a_stream_that_makes_no_sense_is_found(tmp_path, seen, problem):
+def test_inconsistent_stream_is_found(tmp_path, seen, problem):
     assert problem in watch_problems(tmp_path, seen)
 
 
@@ -338,6 +338,6 @@ def test_a_stream_that_differs_from_another_is_found(tmp_path, seen, problem):
         (changed(3, cause="expired"), "is not how this ended"),
     ],
 )
-def test_what_all_watchers_get_wrong_is_found_by_the_history(tmp_path, seen, problem):
+def test_error_shared_by_all_watchers_is_found_by_the_history(tmp_path, seen, problem):
     assert watch_problems(tmp_path, seen, seen) == ""
     assert problem in watch_problems(tmp_path, seen, seen, history=True)

@@ -71,7 +71,7 @@ def test_a_member_is_known_by_its_hello() -> None:
     assert [_caller(one) for one in frames] == [2, CLIENTS, CLIENTS, CLIENTS, CLIENTS, CLIENTS]  # fmt: skip
 
 
-def test_what_is_cut_one_way_arrives_when_it_is_healed(network: ProxyNetwork) -> None:
+def test_one_way_partition_delivers_held_data_when_healed(network: ProxyNetwork) -> None:
     """The other way goes on; nothing of the stream is lost or out of order."""
     with connected(network, "peer", HELLO_OF_2) as (caller, node):
         network.drop([(2, 1)])
@@ -97,7 +97,7 @@ def test_a_cut_between_members_does_not_touch_clients(network: ProxyNetwork) -> 
 
 
 @pytest.mark.parametrize("fault", ["reset", "lose_tails"])
-def test_both_ends_feel_a_reset(network: ProxyNetwork, fault: str) -> None:
+def test_both_ends_see_a_reset(network: ProxyNetwork, fault: str) -> None:
     """They are not told the end of the stream: what was under way may be lost."""
     with connected(network, "peer", HELLO_OF_2) as (caller, node):
         if fault == "reset":

@@ -268,7 +268,7 @@ def test_a_full_disk_gets_a_line_and_exit_code_1(arguments: tuple[str, ...]) -> 
 
 
 @pytest.mark.parametrize("arguments", [("config", "example", "--json"), ("--help",)])
-def test_a_reader_that_went_away_is_141_and_nothing_is_said(arguments: tuple[str, ...]) -> None:
+def test_closed_output_pipe_exits_silently_with_141(arguments: tuple[str, ...]) -> None:
     """As of other commands before `head`."""
     reader, writer = os.pipe()
     os.close(reader)
@@ -393,7 +393,7 @@ def test_colours_are_for_terminals(nobody: str) -> None:
         (("audit", "tail", "--owner", "x" * 257), "--owner"),
     ],
 )
-def test_a_refused_name_is_called_what_the_command_calls_it(
+def test_invalid_name_error_uses_the_commands_argument_name(
     nobody: str, command: tuple[str, ...], named: str
 ) -> None:
     """An argument is no flag. Nothing is printed that looks like the beginning of an answer."""

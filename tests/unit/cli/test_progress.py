@@ -28,7 +28,7 @@ class Terminal(io.StringIO):
         return self.is_terminal
 
 
-def test_it_says_what_how_long_and_why() -> None:
+def test_progress_shows_task_elapsed_time_and_reason() -> None:
     """The line has the time so far, the whole if that is known, and the detail."""
     known, unknown = Progress("waiting for 'x'", of_s=300), Progress("measuring")
     known.detail = "held by 'a', 2 waiting"
@@ -56,7 +56,7 @@ def test_it_draws_on_a_terminal_only(monkeypatch: pytest.MonkeyPatch, is_termina
     assert (wiped, terminal.getvalue() == "") == (is_terminal, not is_terminal)
 
 
-def test_what_is_quick_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fast_operation_shows_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """Before a second has passed there is nothing to see."""
     monkeypatch.setattr(module, "SHOW_AFTER_S", 3600.0)
     terminal = Terminal(is_terminal=True)
@@ -85,7 +85,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> Terminal:
      ("audit", "tail")],
     ids=" ".join,
 )  # fmt: skip
-def test_a_cluster_that_is_slow_to_answer_is_waited_for_in_the_open(
+def test_slow_cluster_shows_progress(
     arguments: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A person sees that nodes are asked; the line is wiped before what went wrong is written."""

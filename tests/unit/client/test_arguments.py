@@ -121,7 +121,7 @@ def test_a_wrong_value_is_a_value_error(client: Client, node: FakeNode, problem:
     ],
     ids=["prefix", "owner", "audit", "members", "metadata"],
 )
-def test_half_a_surrogate_pair_is_the_callers_alone(
+def test_lone_surrogate_fails_only_its_own_call(
     node: FakeNode, ask: Callable[[Client, str], object]
 ) -> None:
     """A string with a lone surrogate, which json.loads can produce, fails only the call that passed it.
@@ -254,13 +254,13 @@ def test_endpoints_may_be_one_string(node: FakeNode) -> None:
         ({"tls": True}, "tls: True is not an ssl.SSLContext"),
     ],
 )
-def test_a_client_is_not_made_of_wrong_values(options: Any, problem: str) -> None:
+def test_constructor_refuses_invalid_values(options: Any, problem: str) -> None:
     """Nor is an empty owner taken for none."""
     with pytest.raises(ValueError, match=re.escape(problem)):
         Client(["h:1"], **options)
 
 
-def test_a_client_is_called_by_user_host_and_process(
+def test_default_client_name_is_user_host_and_process(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As the command line is; a user id without a name is called by its number."""
@@ -312,7 +312,7 @@ def wrong_port(request: pytest.FixtureRequest) -> Iterator[str]:
     thread.join()
 
 
-async def test_a_port_of_something_else_is_called_none_of_a_client(wrong_port: str) -> None:
+async def test_wrong_port_is_reported_as_not_a_client_port(wrong_port: str) -> None:
     """The error says that the port is the wrong one, and the client goes on: another node may be the next to be asked."""
     async with AsyncClient([wrong_port], request_timeout=0.5) as client:
         with pytest.raises(Unavailable, match=f"{wrong_port}: this is not a raftlock client port"):
@@ -337,7 +337,7 @@ async def test_a_node_that_has_no_room_for_a_status_is_unavailable() -> None:
             await fetch_status(address)
 
 
-async def test_a_port_that_resets_the_connection_is_called_none_of_a_client() -> None:
+async def test_resetting_port_is_reported_as_not_a_client_port() -> None:
     """A server that closes with a request unread resets the connection: that is told as its closing is."""
 
     async def reset(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -28,7 +28,7 @@ def no_more_answers(node: FakeNode, client: AsyncClient) -> None:
     client._timeout_ms = 1
 
 
-async def test_a_cancellation_goes_through_a_release_without_an_answer(node: FakeNode) -> None:
+async def test_cancellation_propagates_through_an_unanswered_release(node: FakeNode) -> None:
     """A task cancelled inside its `with` block ends as cancelled, even if no node answers the release.
 
     If the failed release swallowed the cancellation, the worker would keep running.
@@ -52,7 +52,7 @@ async def test_a_cancellation_goes_through_a_release_without_an_answer(node: Fak
     assert task.cancelled()
 
 
-async def test_a_block_that_ended_well_says_that_its_release_is_not_known(node: FakeNode) -> None:
+async def test_successful_block_reports_an_unknown_release_outcome(node: FakeNode) -> None:
     """Without an error of the body, that of the release is raised."""
     client = AsyncClient([node.endpoint])
     client.start()
@@ -62,7 +62,7 @@ async def test_a_block_that_ended_well_says_that_its_release_is_not_known(node: 
     await client.close(timeout=0)
 
 
-def test_ctrl_c_goes_through_a_release_without_an_answer(node: FakeNode) -> None:
+def test_ctrl_c_propagates_through_an_unanswered_release(node: FakeNode) -> None:
     """KeyboardInterrupt leaves the block of a thread, and no ordinary exception in its place."""
 
     def body() -> None:
@@ -89,7 +89,7 @@ async def test_a_lock_that_was_lost_before_its_caller_had_it_says_so(node: FakeN
     assert (lock.lost.is_set(), called) == (True, [7])
 
 
-async def test_the_event_of_a_loss_is_set_whenever_it_was_asked_for(node: FakeNode) -> None:
+async def test_lost_event_is_set_whenever_it_is_first_accessed(node: FakeNode) -> None:
     """Before the loss or after it; and all who ask have the same one."""
     async with AsyncClient([node.endpoint]) as client:
         watched, other = [await client.acquire(name, ttl=30) for name in "ab"]
@@ -104,7 +104,7 @@ async def test_the_event_of_a_loss_is_set_whenever_it_was_asked_for(node: FakeNo
     assert (event.is_set(), other.lost.is_set()) == (True, True)
 
 
-async def test_who_lets_go_too_late_is_not_cancelled_behind_the_block(node: FakeNode) -> None:
+async def test_late_release_does_not_cancel_the_task_after_the_block(node: FakeNode) -> None:
     """LockLost leaves the block, and that is all: what the task awaits next is not cancelled."""
 
     async def body() -> None:

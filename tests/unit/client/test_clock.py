@@ -31,7 +31,7 @@ def system(**missing: bool) -> Any:
         ("freebsd14", ("CLOCK_BOOTTIME",), 200),
     ],
 )
-def test_the_clock_goes_on_in_sleep_where_one_does(
+def test_clock_includes_suspend_time_where_supported(
     platform: str, missing: tuple[str, ...], read: int
 ) -> None:
     """CLOCK_BOOTTIME where there is one; macOS's CLOCK_MONOTONIC and Windows' performance counter count sleep too."""

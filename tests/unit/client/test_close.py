@@ -83,7 +83,7 @@ def test_a_lock_that_is_left_to_its_ttl_outlives_its_client(node: FakeNode) -> N
     assert (held, left.lost.is_set(), node.seen(Op.RELEASE)) == (True, False, [])
 
 
-async def test_a_closed_client_does_not_say_that_it_let_a_lock_go(node: FakeNode) -> None:
+async def test_closed_client_does_not_report_a_successful_release(node: FakeNode) -> None:
     """Nothing goes out any more: the lock is held until its ttl is over, and no timer runs on for it."""
     async with AsyncClient([node.endpoint]) as client:
         left = await client.acquire("r", ttl=3_600, renew=False)
@@ -136,7 +136,7 @@ async def test_a_lock_that_was_released_in_time_is_not_lost_by_close(node: FakeN
     assert (lost, lock.lost.is_set(), lock.overtaken) == ([], False, False)
 
 
-async def test_calls_under_way_hear_of_the_close(node: FakeNode) -> None:
+async def test_pending_calls_fail_on_close(node: FakeNode) -> None:
     """A question without an answer, and an acquire in its queue, end with ClientClosed: nobody waits for ever."""
     client = AsyncClient([node.endpoint])
     client.start()
@@ -152,9 +152,7 @@ async def test_calls_under_way_hear_of_the_close(node: FakeNode) -> None:
     assert [type(one) for one in got] == [ClientClosed, ClientClosed]
 
 
-async def test_a_call_that_was_not_asked_leaves_nothing_behind(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unsent_call_leaves_no_state(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client with too much under way refuses the next call, perhaps for hours: nothing may pile up from it."""
     monkeypatch.setattr(asking, "REQUESTS_MAX", 0)
     monkeypatch.setattr(session, "REQUESTS_MAX", 0)
@@ -200,7 +198,7 @@ def test_a_client_says_that_it_belongs_to_another_loop(node: FakeNode) -> None:
         first.run(client.close())
 
 
-def test_a_lock_is_a_block_of_its_own(node: FakeNode) -> None:
+def test_lock_is_a_context_manager(node: FakeNode) -> None:
     """`with` on what acquire returned releases it at the end; it has one block, and none once it is over."""
     with Client([node.endpoint]) as client:
         lock = client.acquire("r", ttl=30)
@@ -237,7 +235,7 @@ def test_the_block_of_a_lock_ends_with_its_loss(node: FakeNode) -> None:
     assert repr(caught.value.__cause__) == "KeyError('x')"
 
 
-async def test_an_asyncio_lock_is_a_block_of_its_own(node: FakeNode) -> None:
+async def test_async_lock_is_a_context_manager(node: FakeNode) -> None:
     """It is released at the end; the body of one that is lost is cancelled; one that is over has no block."""
 
     async def body() -> None:
@@ -263,7 +261,7 @@ async def test_an_asyncio_lock_is_a_block_of_its_own(node: FakeNode) -> None:
     assert (inside, held, lock.held, released) == (lock, True, False, 1)
 
 
-async def test_a_node_that_says_no_hello_is_not_waited_for(tmp_path: Path) -> None:
+async def test_close_does_not_wait_for_the_peers_tls_shutdown(tmp_path: Path) -> None:
     """With TLS an end has two sides. One that says nothing would keep the connection of a closed client for 30 s."""
     signer = Signer(tmp_path, "s")
     context = called(*signer.sign("node", "127.0.0.1"))

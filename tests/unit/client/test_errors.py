@@ -38,13 +38,13 @@ def through_json(error):
 
 @pytest.mark.parametrize("send", [through_pickle, through_json])
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
-def test_an_error_arrives_whole_in_another_process(error, send):
+def test_errors_survive_pickling(error, send):
     came = send(error)
 
     assert (type(came), str(came), repr(vars(came))) == (type(error), str(error), repr(vars(error)))
 
 
-def test_every_error_with_arguments_of_its_own_is_among_them():
+def test_every_error_with_custom_arguments_is_covered():
     kinds = [RaftlockError]
     for kind in kinds:
         kinds += kind.__subclasses__()

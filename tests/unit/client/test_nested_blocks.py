@@ -56,7 +56,9 @@ def node():
         ("r", ["r", "s"], "deadlock", "deadlock"),
     ],
 )
-def test_what_an_inner_block_gets(client, outer, inner, plainly, reentrant):
+def test_inner_block_reenters_deadlocks_or_gets_a_new_lock(
+    client, outer, inner, plainly, reentrant
+):
     def enter(**options):
         try:
             with client.lock(inner, **options) as again:
@@ -166,7 +168,7 @@ def test_only_the_innermost_blocks_are_named_if_there_are_too_many(node):
     assert {name for name, _ in request[10]} == set(map(str, range(6, 70)))
 
 
-async def test_two_tasks_that_wait_for_each_other_are_told(async_client):
+async def test_two_deadlocked_tasks_get_an_error(async_client):
     both_hold = asyncio.Barrier(2)
 
     async def work(first, second):

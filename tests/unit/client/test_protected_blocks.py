@@ -129,7 +129,7 @@ LAZY = {
 
 
 @pytest.mark.parametrize("function", [*LAZY.values(), lambda ran: Later(ran)], ids=[*LAZY, "await"])
-def test_a_decorator_refuses_work_that_is_left_for_later(node, client, function):
+def test_decorator_refuses_deferred_work(node, client, function):
     ran = []
     with pytest.raises(TypeError, match="would run after the lock is released"):
         client.lock("r")(function)(ran)
@@ -139,7 +139,7 @@ def test_a_decorator_refuses_work_that_is_left_for_later(node, client, function)
 @pytest.mark.parametrize(
     "function", [coroutine, async_steps, lambda ran: asyncio.create_task(coroutine(ran))]
 )
-async def test_an_async_decorator_refuses_work_that_is_left_for_later(async_client, function):
+async def test_async_decorator_refuses_deferred_work(async_client, function):
     @async_client.lock("r")
     async def job(ran):
         return function(ran)
@@ -150,7 +150,7 @@ async def test_an_async_decorator_refuses_work_that_is_left_for_later(async_clie
     assert ran == []
 
 
-def test_a_decorator_accepts_work_that_is_done(client):
+def test_decorator_accepts_completed_work(client):
     ran = []
     listed = functools.wraps(steps)(lambda: list(steps(ran)))
     awaited = functools.wraps(coroutine)(lambda: asyncio.run(coroutine(ran)))

@@ -160,7 +160,7 @@ def test_an_error_of_the_body_is_the_cause_of_its_loss(client: Client, node: Fak
     assert repr(caught.value.__cause__) == "KeyError('x')"
 
 
-def test_an_error_of_the_body_goes_through_and_releases(client: Client, node: FakeNode) -> None:
+def test_body_error_propagates_and_releases_the_lock(client: Client, node: FakeNode) -> None:
     """A body that fails while it holds the lock releases it, and its error goes through."""
     with pytest.raises(KeyError), client.lock("r"):
         raise KeyError("x")
@@ -269,7 +269,7 @@ def test_an_interrupted_acquire_leaves_nothing(client: Client, node: FakeNode) -
     assert [r[3:] for r in node.seen(Op.CANCEL)] == [r[3:5] for r in node.seen(Op.ACQUIRE)]
 
 
-def test_what_an_interrupted_call_yields_is_given_back(client: Client, node: FakeNode) -> None:
+def test_lock_granted_to_an_interrupted_call_is_released(client: Client, node: FakeNode) -> None:
     """A lock that was granted, though its waiter was interrupted before it heard of that, is released."""
     granted, interrupted = threading.Event(), threading.Event()
     engine = client._running()
@@ -295,7 +295,7 @@ def test_what_an_interrupted_call_yields_is_given_back(client: Client, node: Fak
     assert len(node.seen(Op.ACQUIRE)) == 1
 
 
-def test_close_ends_what_waits(node: FakeNode) -> None:
+def test_close_ends_pending_waits(node: FakeNode) -> None:
     """close() closes the session, ends the waiting acquire of another thread, and refuses later calls."""
     client = Client([node.endpoint])
     assert client.acquire("held") is not None
@@ -459,7 +459,7 @@ def test_a_renewal_of_unknown_outcome_is_not_called_lost(node: FakeNode, client:
     assert held == {Status.OK: True, Status.NOT_HELD: False, Status.ENDING: False}
 
 
-def test_a_release_that_is_interrupted_at_once_is_asked_all_the_same(
+def test_immediately_interrupted_release_is_still_sent(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client's thread has not begun with it when it hears that nobody waits: the lock would be renewed for good."""

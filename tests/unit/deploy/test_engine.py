@@ -28,7 +28,7 @@ def exit_code(folder: Path, monkeypatch: pytest.MonkeyPatch, *, failing: str) ->
     return ended.value.code
 
 
-def test_an_image_that_cannot_be_built_is_no_missing_engine(
+def test_build_failure_is_not_reported_as_a_missing_engine(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who skips where there is no engine would skip a broken Dockerfile, too."""
@@ -39,9 +39,7 @@ def test_an_image_that_cannot_be_built_is_no_missing_engine(
     assert codes == {"info": EXIT_NO_ENGINE, "run": EXIT_NO_ENGINE, "build": 1}
 
 
-def test_what_is_chosen_for_the_image_reaches_its_build(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_image_options_reach_the_build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     said = tmp_path / "said"
     monkeypatch.setenv("IMAGE_EXTRAS", "audit")
 

@@ -72,7 +72,7 @@ def wrong_in(expression: str) -> list[str]:
 
 
 @pytest.mark.parametrize("expression", expressions())
-def test_an_expression_names_metrics_that_are_there(expression: str) -> None:
+def test_expressions_use_existing_metrics(expression: str) -> None:
     """Names, labels, and the values of labels; a histogram by its buckets, and nothing else by buckets."""
     assert re.search(r"raftlock_|process_|up", expression)
     assert wrong_in(expression) == []
@@ -85,7 +85,7 @@ def test_no_alert_adds_up_the_shards() -> None:
     assert [rule["alert"] for rule in rules() if re.search(mixed, rule["expr"])] == []
 
 
-def test_what_is_wrong_is_found() -> None:
+def test_invalid_expression_is_detected() -> None:
     """The check itself: an unknown metric, label and value, and one kind taken for another."""
     assert [
         wrong_in(e)

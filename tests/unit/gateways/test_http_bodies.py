@@ -39,7 +39,7 @@ def field_refused(body: dict[str, Any]) -> str:
     return str(refused.value.extra["field"])
 
 
-def test_an_acquire_as_people_write_it() -> None:
+def test_acquire_body_is_parsed() -> None:
     """Seconds may have a fraction; blocking waits 30 s unless it says otherwise."""
     plain = bodies.acquire_order(ACQUIRE)
     full = bodies.acquire_order(
@@ -142,7 +142,7 @@ def test_a_wait_has_its_bounds(value: Any) -> None:
 
 
 @given(st.dictionaries(st.sampled_from([*ACQUIRE, "blocking", "timeout", "metadata"]), JSON))
-def test_whatever_is_let_in_the_core_takes(extra: dict[str, Any]) -> None:
+def test_accepted_body_passes_core_validation(extra: dict[str, Any]) -> None:
     """A body is refused with a Problem, or the acquire made of it is well formed to the core's own checks."""
     try:
         order = bodies.acquire_order({**ACQUIRE, **extra})
@@ -165,7 +165,7 @@ def test_a_body_is_one_json_object(data: bytes) -> None:
 
 
 @given(JSON)
-def test_decoding_never_fails_otherwise(value: Any) -> None:
+def test_decoding_raises_only_the_documented_error(value: Any) -> None:
     """Whatever Python calls JSON decodes to an object or is a Problem."""
     try:
         decoded = decoding.parse(json.dumps(value).encode("utf-8", "surrogatepass"))
@@ -240,7 +240,7 @@ def test_a_resource_in_a_path_is_percent_encoded(raw: str, name: str) -> None:
 
 
 @pytest.mark.parametrize("raw", ["", "%FF", "x" * 513, "%ED%A0%80"])
-def test_a_path_that_is_no_name_is_refused(raw: str) -> None:
+def test_invalid_name_in_a_path_is_refused(raw: str) -> None:
     """Bytes that are no UTF-8, and names too long, are refused."""
     with pytest.raises(Problem) as refused:
         queries.resource_in_path(raw)
@@ -310,14 +310,14 @@ def test_credentials_are_bearer_tokens() -> None:
     )
 
 
-def test_an_answer_is_a_line() -> None:
+def test_response_is_one_line() -> None:
     """What curl prints ends with a newline, an answer like a problem."""
     bodies_seen = [answer({"success": True}).body, bad_field("ttl", "is missing", "1 to 2").body()]
 
     assert [(b.count(b"\n"), b[-1:]) for b in bodies_seen if isinstance(b, bytes)] == [(1, b"\n")] * 2  # fmt: skip
 
 
-def test_a_force_release_as_people_write_it() -> None:
+def test_force_release_body_is_parsed() -> None:
     """Whoever holds the lock, at the end of the lease, unless it says otherwise."""
     plain = bodies.ending({"resourceId": "a", "reason": "why"})
     full = bodies.ending({"resourceId": "a", "reason": "why", "lockToken": 7, "now": True})

@@ -56,7 +56,7 @@ def connect(guards: Guards) -> Any:
     return transport
 
 
-def test_a_dribble_of_headers_is_ended() -> None:
+def test_slowly_sent_headers_time_out() -> None:
     """Bytes that keep coming do not prolong the time that a request's headers have."""
 
     async def main() -> None:
@@ -75,7 +75,7 @@ def test_a_dribble_of_headers_is_ended() -> None:
     run(main)
 
 
-def test_a_request_under_way_has_all_the_time_it_wants() -> None:
+def test_request_being_handled_does_not_time_out() -> None:
     """Once its headers are there a request may wait for hours; afterwards the connection may idle for a while."""
 
     async def main() -> None:
@@ -115,7 +115,7 @@ def test_the_second_request_of_a_connection_is_timed_too() -> None:
     run(main)
 
 
-def test_there_are_only_so_many_connections() -> None:
+def test_connection_count_is_bounded() -> None:
     """When all are busy a new connection is ended at once, and no protocol is made for it."""
 
     async def main() -> None:

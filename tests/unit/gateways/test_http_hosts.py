@@ -52,7 +52,7 @@ def test_other_domains_are_refused(host: str) -> None:
         ({}, LOCKS, True, False),
     ],
 )
-def test_any_host_will_do_where_a_page_gains_nothing(
+def test_foreign_host_is_allowed_for_probes_tls_or_a_verified_key(
     settings: dict[str, str], path: str, has_key: bool, allowed: bool
 ) -> None:
     """A key counts only where it is verified: rules for "*" apply to a page, too."""

@@ -158,7 +158,7 @@ async def test_a_bug_is_a_problem_with_the_requests_id(
         ("GET", "/readyz", "", 503, "unavailable"),
     ],
 )
-async def test_what_is_refused_is_a_problem(
+async def test_refusal_is_a_problem_response(
     server: Server, method: str, path: str, body: str, status: int, kind: str
 ) -> None:
     """Whoever refuses it, aiohttp's router included: problem details, with an id that was made for it."""
@@ -186,7 +186,7 @@ async def test_metrics_that_are_off_are_not_found() -> None:
     "data",
     ["hello, lock server\r\n\r\n", "GET / HTTP/1.1\r\nbad header\r\n\r\n", "\x16\x03\x01\r\n\r\n"],
 )
-async def test_what_is_no_http_is_a_problem(server: Server, data: str) -> None:
+async def test_non_http_bytes_get_a_problem_response(server: Server, data: str) -> None:
     """Bytes that no handler ever sees get a problem and the end of the connection, and are counted."""
     status, headers, problem = await server.send(data)
 
@@ -218,7 +218,7 @@ async def test_a_page_in_a_browser_changes_no_lock(server: Server) -> None:
 
 
 @pytest.mark.parametrize("path", ["/statusz", "/api/v1/locks", "/api/v1/locks/r", "/api/v1/audit"])
-async def test_a_rebound_page_reads_nothing(
+async def test_dns_rebinding_request_is_refused(
     server: Server, caplog: pytest.LogCaptureFixture, path: str
 ) -> None:
     """Its Host gives it away, and a made-up key does not help it. The refusal is logged."""
@@ -345,7 +345,7 @@ async def test_every_name_works_in_a_path() -> None:
     assert asked == names
 
 
-async def test_a_body_behind_its_answer_is_no_new_request(
+async def test_body_sent_after_the_response_is_not_a_new_request(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many clients send it by itself. The connection was cut off for a request that began and never became whole."""
@@ -392,7 +392,7 @@ async def test_a_stopping_node_takes_no_request(server: Server) -> None:
     assert (status, problem["outcome"]) == (503, "not_taken")
 
 
-async def test_an_id_that_may_not_stand_in_a_log_is_replaced(server: Server) -> None:
+async def test_unsafe_request_id_is_replaced(server: Server) -> None:
     """A caller's id comes back as it is; one that is too long or not printable does not."""
     given = [(await server.ask("GET", "/healthz", x_request_id=i))[1]["x-request-id"]
              for i in ("a b", "x" * 128, "x" * 129, "caf\u00e9")]  # fmt: skip

@@ -44,7 +44,7 @@ def test_an_acquire_is_one_session_and_one_key() -> None:
     run(main)
 
 
-def test_what_was_not_taken_is_asked_again_with_the_same_key() -> None:
+def test_unaccepted_acquire_is_retried_with_the_same_key() -> None:
     """NO_QUORUM and UNKNOWN are attempts, not outcomes: the key goes out again until one is final."""
 
     async def main() -> None:
@@ -59,7 +59,7 @@ def test_what_was_not_taken_is_asked_again_with_the_same_key() -> None:
     run(main)
 
 
-def test_a_node_that_stops_withdraws_what_waits_without_a_key() -> None:
+def test_stopping_node_cancels_waits_without_an_idempotency_key() -> None:
     """Its caller can go on nowhere else. One with an idempotency key can, and keeps its place."""
 
     async def main() -> None:
@@ -80,7 +80,7 @@ def test_a_node_that_stops_withdraws_what_waits_without_a_key() -> None:
     run(main)
 
 
-def test_a_session_that_may_have_been_opened_is_no_lock() -> None:
+def test_unknown_session_outcome_reports_the_acquire_as_not_taken() -> None:
     """The leader was lost before the lock was asked for: `not_taken`, so the caller may ask for it again at once."""
 
     async def main() -> None:
@@ -94,7 +94,7 @@ def test_a_session_that_may_have_been_opened_is_no_lock() -> None:
     run(main)
 
 
-def test_nothing_is_withdrawn_that_was_never_taken() -> None:
+def test_unaccepted_acquire_is_not_cancelled() -> None:
     """When every attempt said NO_QUORUM the caller is told `not taken`, and no cancel goes out (R4)."""
 
     async def main() -> None:
@@ -204,7 +204,7 @@ def test_an_expired_session_may_hide_a_grant(
     run(main)
 
 
-def test_who_may_not_look_for_a_grant_learns_that_it_is_not_known() -> None:
+def test_forbidden_orphan_search_gives_an_unknown_outcome() -> None:
     """The access file has changed meanwhile: the lock may be held until its lease ends (R9)."""
 
     async def main() -> None:
@@ -220,7 +220,7 @@ def test_who_may_not_look_for_a_grant_learns_that_it_is_not_known() -> None:
     run(main)
 
 
-def test_with_a_key_an_expired_session_is_left_to_its_caller() -> None:
+def test_expired_session_with_an_idempotency_key_releases_nothing() -> None:
     """A grant under an idempotency key may be one that the caller holds: nothing is released, the outcome is unknown."""
 
     async def main() -> None:
@@ -235,7 +235,7 @@ def test_with_a_key_an_expired_session_is_left_to_its_caller() -> None:
     run(main)
 
 
-def test_a_repeated_request_renews_what_it_is_told_of() -> None:
+def test_repeated_request_renews_its_grant() -> None:
     """Under a key the OK may be of long ago: it is renewed, and the deadline counts from the renewal (guarantee 10)."""
 
     async def main() -> None:
@@ -262,7 +262,7 @@ def test_a_grant_that_came_too_late_is_renewed_before_it_counts() -> None:
     run(main)
 
 
-def test_a_grant_nobody_heard_of_is_withdrawn() -> None:
+def test_undelivered_grant_is_withdrawn() -> None:
     """A caller who was gone when his answer was made does not keep the lock."""
 
     async def main() -> None:
@@ -298,7 +298,7 @@ def test_a_node_that_goes_away_leaves_the_outcome_unknown() -> None:
     run(main)
 
 
-def test_a_node_without_a_cluster_takes_nothing() -> None:
+def test_node_without_a_cluster_refuses_acquires() -> None:
     """A node that lets no client in says why, and `not taken`."""
 
     async def main() -> None:

@@ -27,7 +27,7 @@ OFFERED = (Status.OFFERED, True, 1, TOKEN, 5)
         pytest.param(None, {"acquire": [QUEUED, NO_QUORUM]}, id="queued without a key"),
     ],
 )
-def test_what_the_log_has_is_never_called_not_taken(
+def test_logged_acquire_is_never_reported_as_not_taken(
     key: str | None, scripts: dict[str, list[Any]]
 ) -> None:
     """If the leader is lost after accepting an acquire, the outcome is unknown, whatever later attempts are told (guarantee 9).
@@ -52,7 +52,7 @@ def test_what_the_log_has_is_never_called_not_taken(
     assert (error.unknown, error.why) == (True, "no leader is known")
 
 
-def test_when_to_come_again_is_said_of_what_is_unknown_too() -> None:
+def test_unknown_outcome_carries_retry_after() -> None:
     """A cluster that is overloaded names the pause, and the caller hears of it."""
 
     async def main() -> NotServed:
@@ -68,7 +68,7 @@ def test_when_to_come_again_is_said_of_what_is_unknown_too() -> None:
     assert (error.unknown, error.retry_after_ms) == (True, 700)
 
 
-def test_a_lock_between_two_holders_is_held_by_nobody() -> None:
+def test_lock_in_handover_reports_no_holder() -> None:
     """It is handed on past waiters that are gone. The error names no holder, and not one without a name."""
 
     async def main() -> Held:

@@ -90,7 +90,7 @@ def test_an_offer_that_passed_on_is_no_grant() -> None:
     run(main)
 
 
-def test_who_may_not_take_up_an_offer_any_more_is_told_so() -> None:
+def test_forbidden_offer_renewal_is_reported() -> None:
     """A waiter whose access is revoked during a wait gets an error, and its grant is withdrawn instead of left held."""
 
     async def main() -> None:
@@ -109,7 +109,7 @@ def test_who_may_not_take_up_an_offer_any_more_is_told_so() -> None:
     run(main)
 
 
-def test_who_may_not_wait_any_more_leaves_no_waiter() -> None:
+def test_forbidden_wait_leaves_no_waiter() -> None:
     """Asked again after an event, the acquire is refused: the first one still stands in the queue, and is cancelled (R4)."""
 
     async def main() -> None:
@@ -147,7 +147,7 @@ def test_a_caller_who_hangs_up_leaves_nothing() -> None:
     run(main)
 
 
-def test_a_caller_with_a_key_may_come_again() -> None:
+def test_disconnect_with_an_idempotency_key_does_not_cancel() -> None:
     """Under an idempotency key nothing is cancelled for a caller who left: the same key may be succeeding elsewhere."""
 
     async def main() -> None:
@@ -162,7 +162,7 @@ def test_a_caller_with_a_key_may_come_again() -> None:
     run(main)
 
 
-def test_a_wait_that_passes_ends_in_an_answered_cancel() -> None:
+def test_timed_out_wait_ends_with_an_acknowledged_cancel() -> None:
     """When the wait is over it is withdrawn first; the caller hears `timeout` only when that is answered (R3, R5)."""
 
     async def main() -> None:
@@ -188,7 +188,7 @@ def test_a_wait_that_passes_ends_in_an_answered_cancel() -> None:
         (None, None),
     ],
 )
-def test_who_waited_in_vain_hears_who_has_the_lock(
+def test_timed_out_wait_reports_the_holder(
     answer: tuple[Any, ...] | None, holder: Holder | None
 ) -> None:
     """The holder is named if there is one; a cluster that does not answer leaves the `timeout` as it is."""
@@ -221,7 +221,7 @@ def test_a_cancel_without_an_answer_is_unknown() -> None:
     run(main)
 
 
-def test_the_end_of_a_wait_with_a_key_is_the_logs() -> None:
+def test_wait_with_an_idempotency_key_times_out_through_the_log() -> None:
     """Under a key the TIMEOUT of the log is awaited: one of two requests must not end the other's wait."""
 
     async def main() -> None:
@@ -241,7 +241,7 @@ def test_the_end_of_a_wait_with_a_key_is_the_logs() -> None:
     run(main)
 
 
-def test_lost_routes_are_asked_after() -> None:
+def test_routes_lost_event_resends_the_acquire() -> None:
     """After routes_lost an event may have been missed: the same key is asked again at once (R6)."""
 
     async def main() -> None:

@@ -51,7 +51,7 @@ def test_quantiles_cover_only_the_latest_period():
     assert histogram.since(histogram.counts).quantile(0.5) is None
 
 
-def test_a_chart_has_a_gap_where_the_node_stood_still(monkeypatch):
+def test_chart_has_a_gap_where_the_node_stalled(monkeypatch):
     """It also joins the present leader's periods to those in which this node led."""
     monkeypatch.setattr(charts.time, "monotonic", lambda: 1_009.0)
     led = Period(renewals=100, refusals=0, expiries=0, p50_us=1_000, p99_us=2_000)
@@ -74,7 +74,7 @@ def test_a_follower_says_that_its_leader_is_out_of_space():
     assert (health.verdict, "(disk)" in health.notices[0][1]) == ("Not granting locks", True)
 
 
-def test_a_wildcard_host_lets_no_rebound_page_force_a_lock():
+def test_wildcard_host_does_not_allow_dns_rebinding_to_force_a_lock():
     config = SimpleNamespace(tls_cert="", access="", own_hosts=[], http_host_patterns=["*"])
     check = HostCheck(config)
 

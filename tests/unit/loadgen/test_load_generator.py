@@ -72,7 +72,9 @@ def test_tally_without_answers_has_zeros() -> None:
     assert Tally().percentiles_ms(0.5, 1.0) == [0.0, 0.0]
 
 
-async def test_every_acquire_of_a_load_has_its_terms(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_load_sends_the_configured_ttl_wait_and_metadata(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     frames: list[list[Any]] = []
     connection = LoadConnection(0, 1, Tally(), terms=Terms(0, 7, {"k": "v"}))
     monkeypatch.setattr(connection, "send", frames.append)

@@ -86,7 +86,7 @@ def test_a_reader_behind_a_writer_that_waits_for_it_is_a_deadlock(log):
     ]
 
 
-def test_a_holder_that_does_not_block_by_itself_is_no_edge(log):
+def test_holder_that_does_not_block_alone_adds_no_edge(log):
     """The other holder of the semaphore may release."""
     Caller(log, "other", ("s", 1, 2))
     ann, bob = Caller(log, "ann", ("s", 1, 2)), Caller(log, "bob", ("y", *EXCLUSIVE))

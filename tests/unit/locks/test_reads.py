@@ -124,7 +124,7 @@ commands = st.lists(
 
 @settings(max_examples=examples(150))
 @given(commands=commands, prefix=prefixes, owner=owners, limit=st.integers(1, 4))
-def test_lists_are_those_of_a_twin_that_sorts_everything(
+def test_lists_match_a_sorted_reference(
     commands: list[tuple[str, str, str]], prefix: str, owner: str, limit: int
 ) -> None:
     """All pages together are every lock with the prefix, or of the owner, in the order of names, each once."""
@@ -174,7 +174,7 @@ def test_a_lock_that_is_there_all_the_time_is_listed_whatever_else_changes(log: 
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 100])
-def test_a_list_by_session_shows_locks_offers_what_was_cut_out_and_waiters(
+def test_list_by_session_shows_locks_offers_detached_locks_and_waiters(
     log: Log, limit: int
 ) -> None:
     """Everything that lives with the session, locks by token and then waiters by slot, each once (L9)."""
@@ -241,7 +241,7 @@ def test_a_waiting_acquire_is_shown_with_its_key(log: Log) -> None:
 @pytest.mark.parametrize(
     "cursor", ["t", "s", "x", "tx", "s-1", "t99999999999999999999", "t²", "s①"]
 )
-def test_a_cursor_that_is_none_is_harmless(log: Log, cursor: str) -> None:
+def test_invalid_cursor_is_harmless(log: Log, cursor: str) -> None:
     """Any string is a safe LIST cursor. "t²" passes `isdigit` but not `int`, and must not crash one leader after another."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)

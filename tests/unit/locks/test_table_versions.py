@@ -29,7 +29,7 @@ def loaded(chunks: list[bytes], loader: SnapshotLoader[LockTable]) -> LockTable:
     return loader.finish()
 
 
-def test_a_build_that_knows_more_keeps_to_the_version_in_force() -> None:
+def test_newer_build_keeps_to_the_active_version() -> None:
     """Before the switch an upgraded node and one that is not hold the same state at the same index."""
     new, old = upgraded(), Log(version=1)
     for log in (new, old):

@@ -24,7 +24,7 @@ def run(*arguments: object) -> Result:
     return CliRunner().invoke(main, ["audit", "estimate", *map(str, arguments)])
 
 
-def test_ours_is_bytes_times_rate_times_days_times_price() -> None:
+def test_cost_is_bytes_times_rate_times_days_times_price() -> None:
     """1,000 a second: 86.4 million a day, on three nodes for 2 days, then 30 days warm and 100 days cold."""
     retention = Retention(node_days=2, warm_days=30, cold_days=100)
 
@@ -94,7 +94,7 @@ def test_a_retention_is_read() -> None:
 
 
 @pytest.mark.parametrize("rate", ["many", "nan", "0", "-5", "1e8"])
-def test_a_rate_that_is_none_says_what_is_allowed(rate: str) -> None:
+def test_invalid_rate_error_lists_the_allowed_values(rate: str) -> None:
     """Nothing is worked out of it."""
     wrong = run("--ops-per-second", rate)
 

@@ -9,7 +9,7 @@ from tests.unit.raft.kit import Cluster
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 8))]
 )
-def test_safety_holds_whatever_happens(seed: int, count: int) -> None:
+def test_safety_holds_under_random_faults(seed: int, count: int) -> None:
     """One leader a term, equal logs, one entry an index, and commits only of what a majority has on disk."""
     cluster = Cluster(seed, count)
     for _ in range(25_000):

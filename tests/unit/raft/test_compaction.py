@@ -41,7 +41,7 @@ def test_entries_with_next_to_no_data_are_dropped_too() -> None:
     assert (raft.state.log.base_index, raft.last_index) == (80, 100)
 
 
-def test_what_is_dropped_is_freed_in_slices() -> None:
+def test_dropped_entries_are_freed_in_slices() -> None:
     """A snapshot covers a long log on all nodes at about the same moment: no turn frees more than a slice of it."""
     count = 3 * FREE_SLICE
     freed: Counter[str] = Counter()

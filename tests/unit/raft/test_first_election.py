@@ -7,7 +7,7 @@ from raftlock_wire.ids import NodeId
 from tests.unit.raft.kit import members, node, sent
 
 
-def test_the_first_voter_campaigns_when_a_link_stands() -> None:
+def test_first_voter_campaigns_once_a_link_is_up() -> None:
     """It asks at once, and again with each link: the one before may not have been enough for an answer."""
     raft = node(term=0)
     asked = []
@@ -20,7 +20,7 @@ def test_the_first_voter_campaigns_when_a_link_stands() -> None:
 
 
 @pytest.mark.parametrize(("node_id", "term"), [(2, 0), (1, 1)])
-def test_others_wait(node_id: int, term: int) -> None:
+def test_other_voters_wait_for_their_timeout(node_id: int, term: int) -> None:
     """Two that ask at once would split the votes; and where a leader was, it may still be there."""
     raft = node(node_id, term=term, of=members(1, 2, 3))
     before = raft.next_deadline_us

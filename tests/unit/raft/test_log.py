@@ -87,7 +87,7 @@ class Twins:
 
 
 @given(st.integers(), st.sampled_from((1, 1_000, 3_000, BLOCK_SIZE)))
-def test_it_answers_as_a_list_does(seed: int, block_size: int) -> None:
+def test_log_behaves_like_a_list(seed: int, block_size: int) -> None:
     """Whatever was appended, applied, cut off, compacted and replaced."""
     twins = Twins(random.Random(seed))
     with patch.object(raft_log, "BLOCK_SIZE", block_size):
@@ -152,7 +152,7 @@ def test_a_message_to_a_late_member_reads_only_the_blocks_that_it_sends() -> Non
 
 
 @pytest.mark.parametrize("index", [5, 11])
-def test_what_is_applied_is_not_cut_off(index: int) -> None:
+def test_applied_entries_cannot_be_truncated(index: int) -> None:
     """Neither within a block, nor the entry that says where the log ends."""
     with pytest.raises(InvariantViolation, match="not cut off"):
         compressed(11).truncate(index)

@@ -15,7 +15,7 @@ voters_of = st.frozensets(ids, max_size=7)
 
 @settings(max_examples=examples(200))
 @given(voters=voters_of, values=st.dictionaries(ids, st.integers(0, 20)))
-def test_quorum_value_is_what_some_majority_has_reached(
+def test_quorum_value_is_the_highest_reached_by_a_majority(
     voters: frozenset[NodeId], values: dict[NodeId, int]
 ) -> None:
     """The largest value for which a subset of more than half has at least that much."""
@@ -46,7 +46,7 @@ def test_an_election_is_won_lost_or_open(
 
 
 @given(voters=voters_of.filter(bool))
-def test_two_majorities_meet(voters: frozenset[NodeId]) -> None:
+def test_any_two_majorities_intersect(voters: frozenset[NodeId]) -> None:
     """Any two quorums share a voter: that is what they are for."""
     size = majority(voters)
     groups = [set(group) for group in combinations(sorted(voters), size)]

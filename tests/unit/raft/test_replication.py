@@ -59,7 +59,7 @@ def entries_sent(raft: Raft, to: int) -> list[list[int]]:
     return [[e.index for e in m.entries] for m in messages if m.entries]
 
 
-def test_what_is_asked_of_a_leader_is_ready_at_once() -> None:
+def test_round_or_proposal_makes_the_leader_ready() -> None:
     """A leader that has just given a Ready has none; a round and a proposal each make one."""
     raft = windowed()
     seen = [raft.has_ready]
@@ -98,7 +98,7 @@ def test_a_window_is_bounded_in_bytes() -> None:
     assert (first, entries_sent(raft, 2)) == ([[2], [3]], [[4]])
 
 
-def test_an_answer_takes_all_before_it_off_the_window() -> None:
+def test_ack_frees_all_earlier_messages_from_the_window() -> None:
     """Answers may be lost or overtake each other: the furthest counts for all messages up to it."""
     raft = windowed(inflight_messages_max=3, append_entries_max=1)
     for _ in range(6):
@@ -127,7 +127,7 @@ def test_a_message_has_at_least_one_entry_and_then_fits() -> None:
 # probes
 
 
-def test_a_probe_sends_entries_once_and_then_asks_empty_handed() -> None:
+def test_repeated_probes_carry_no_entries() -> None:
     """A peer that hangs is not sent the same megabyte with each heartbeat."""
     raft = leader()
     raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
@@ -140,7 +140,7 @@ def test_a_probe_sends_entries_once_and_then_asks_empty_handed() -> None:
     assert probes == [[2], [0], [0]]
 
 
-def test_a_lost_link_forgets_what_was_under_way() -> None:
+def test_lost_link_clears_inflight_messages() -> None:
     """What was in the socket is gone: the leader sends it again as soon as the link is back."""
     raft = windowed()
     raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
@@ -196,7 +196,7 @@ def test_two_logs_are_made_equal_in_a_few_refusals(
     assert refusals <= len({*theirs, *ours}) + 1
 
 
-def test_a_hint_at_a_term_that_the_leader_knows_leads_to_its_end() -> None:
+def test_conflict_hint_skips_to_the_leaders_last_entry_of_that_term() -> None:
     """The leader has entries of the follower's term: it goes on behind its own last one of that term."""
     raft = leader(term=5, log=log_of(1, 1, 2, 4, 4))
     sent(raft, 2)
@@ -212,7 +212,7 @@ def test_a_hint_at_a_term_that_the_leader_knows_leads_to_its_end() -> None:
     assert [m.prev_log_index for m in sent(raft, 2) if isinstance(m, AppendEntries)] == [3]
 
 
-def test_an_old_refusal_moves_nothing_back() -> None:
+def test_stale_rejection_does_not_move_progress_back() -> None:
     """A refusal at or below what is known to match was overtaken by the answer that made it known."""
     raft = windowed()
     late = AppendEntriesResult(
@@ -227,7 +227,7 @@ def test_an_old_refusal_moves_nothing_back() -> None:
 # what a follower's answer waits for (decisions 3, 11)
 
 
-def test_an_answer_to_a_heartbeat_does_not_wait_for_entries_under_way() -> None:
+def test_heartbeat_reply_does_not_wait_for_pending_writes() -> None:
     """It names what is durable long since: a slow disk must not look like a lost majority."""
     raft = node(term=1)
     raft.step(NodeId(2), append(entry(1, 1)), 0)
@@ -244,7 +244,7 @@ def test_an_answer_to_a_heartbeat_does_not_wait_for_entries_under_way() -> None:
     ) == ([pending.write.number], [0])
 
 
-def test_an_answer_to_a_heartbeat_waits_for_the_term() -> None:
+def test_heartbeat_reply_waits_for_the_term_to_be_durable() -> None:
     """The first answer in a new term is true only when the term is on disk, entries or not."""
     raft = node(term=1, log=log_of(1))
     raft.step(NodeId(2), append(term=2, prev=(1, 1)), 0)
@@ -302,7 +302,7 @@ def test_a_leader_of_an_older_term_is_told_so_by_every_answer() -> None:
 # the log
 
 
-def test_a_log_with_a_gap_is_none() -> None:
+def test_log_with_a_gap_is_refused() -> None:
     """What was recovered has every index: else the node does not start."""
     with pytest.raises(InvariantViolation, match="no gap"):
         node(log=[entry(1, 1), entry(3, 1)])
@@ -343,7 +343,7 @@ def test_entries_before_the_snapshot_agree_and_are_skipped(
     assert (answers, raft.last_index) == ([match], max(last, 3))
 
 
-def test_what_was_replaced_before_its_write_was_done_is_not_durable_by_it() -> None:
+def test_replaced_entry_is_not_made_durable_by_the_old_write() -> None:
     """The entries that take the place of those under way are not even handed to the disk yet (decision 11)."""
     raft = node(term=1)
     raft.step(NodeId(2), append(*log_of(1, 1, 1)), 0)
@@ -355,7 +355,7 @@ def test_what_was_replaced_before_its_write_was_done_is_not_durable_by_it() -> N
     assert (raft.state.durable_index, terms(raft)) == (1, [1, 2])
 
 
-def test_an_answer_without_news_can_wait() -> None:
+def test_reply_without_new_information_can_be_deferred() -> None:
     """What answers a heartbeat, or comes after a commit, is no reason for a turn; what moves the leader on is."""
     raft = windowed()
     same = AppendEntriesResult(term=raft.term, success=True, match_index=raft.last_index)

@@ -70,7 +70,7 @@ def test_a_follower_on_an_older_copy_confirms_no_read() -> None:
     assert (len(answers), lead.ready().round_confirmed) == (1, 0)
 
 
-def test_a_follower_counts_again_on_its_own_directory() -> None:
+def test_follower_counts_again_once_its_directory_is_restored() -> None:
     """The wrong volume was mounted, and then the right one."""
     lead, followers = replicated()
     with pytest.raises(RolledBack):
@@ -83,7 +83,7 @@ def test_a_follower_counts_again_on_its_own_directory() -> None:
     assert (lead.rolled_back, lead.commit_index) == (set(), index)
 
 
-def test_a_delayed_refusal_accuses_nobody() -> None:
+def test_delayed_rejection_is_not_taken_for_a_rollback() -> None:
     """The follower was behind when it refused, and has caught up since."""
     lead = leader(term=3, log=log_of(1, 1, 2, 2))
     late = node(2, term=2, log=log_of(1))
@@ -98,7 +98,7 @@ def test_a_delayed_refusal_accuses_nobody() -> None:
         exchange(lead, {2: late}, times=1)
 
 
-def test_a_follower_that_has_the_entry_ignores_the_accusation() -> None:
+def test_follower_that_has_the_entry_ignores_log_lost() -> None:
     """It was meant for the process before this one."""
     follower = node(2, term=3, log=log_of(1, 1, 2))
 
@@ -162,7 +162,7 @@ def test_an_intact_node_halts_under_a_leader_that_lacks_committed_entries(
 
 
 @pytest.mark.parametrize("compacted", [False, True])
-def test_it_follows_a_leader_that_has_them(compacted: bool) -> None:
+def test_intact_node_follows_a_leader_with_the_committed_entries(compacted: bool) -> None:
     """The same node, and a leader of its own history."""
     follower = intact(compacted=compacted)
 

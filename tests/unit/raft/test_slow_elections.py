@@ -69,7 +69,7 @@ def test_a_leader_is_found_where_a_vote_takes_longer_than_a_timeout(seed: int) -
     assert first_commit_us(seed, sync_us=400_000, until_us=20_000_000) > 0
 
 
-def test_patience_doubles_and_ends_with_a_commit() -> None:
+def test_election_timeout_doubles_and_resets_on_commit() -> None:
     """From the second election without a commit on, timeouts double, up to eight times; a commit ends that."""
     raft = node(log=log_of(1))
     seen = []

@@ -49,12 +49,12 @@ HELLO = PeerHello(
         AuditPart(1, 7, b"it"),
     ],
 )
-def test_a_first_frame_comes_out_as_it_went_in(message: FirstFrame) -> None:
+def test_first_frame_round_trips(message: FirstFrame) -> None:
     """Each kind, and the question who a node is."""
     assert handshake.decode(handshake.encode(message)) == message
 
 
-def test_the_default_is_not_said() -> None:
+def test_default_audit_policy_is_omitted_from_the_hello() -> None:
     """A build from before the choice understands a member of a cluster that did not choose; and there is one form."""
     said = unpack(handshake.encode(HELLO))
     chosen = unpack(handshake.encode(HELLO._replace(audit_full="refuse_acquires")))
@@ -124,7 +124,7 @@ def refused(hello: PeerHello, **of: Any) -> str:
         ({"from_incarnation": "new disk"}, "node 2 with incarnation new disk is not a member"),
     ],
 )
-def test_who_is_let_in(change: dict[str, Any], why: str) -> None:
+def test_peer_hello_is_accepted_or_refused_by_membership(change: dict[str, Any], why: str) -> None:
     """A member by id and incarnation, of this cluster, that wants this node: a replaced disk is no member."""
     assert refused(HELLO._replace(**change)) == why
 
@@ -168,7 +168,7 @@ BY_NEW = HELLO._replace(from_id=NodeId(4), from_incarnation=NEW.incarnation)
         ),
     ],
 )
-def test_who_knows_of_fewer_members_lets_in_a_caller_that_lists_both(
+def test_node_with_stale_membership_accepts_a_peer_that_lists_both(
     hello: PeerHello, callee: Callee, why: str
 ) -> None:
     """A node that was down while the members changed, and one that is new, know the first members only."""
@@ -200,7 +200,7 @@ def test_an_empty_node_takes_the_cluster_of_a_member_that_lists_it_now() -> None
     ]
 
 
-def test_who_was_removed_is_told_so_once_that_is_committed() -> None:
+def test_removed_node_is_told_once_the_removal_is_committed() -> None:
     """What it brings lists both, but is old. An uncommitted removal may be undone: until then it is let in."""
     shrunk = FIRST.without(NodeId(2))
     judged = [

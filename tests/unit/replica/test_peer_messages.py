@@ -120,7 +120,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
 
 @settings(max_examples=examples(500))
 @given(message=messages)
-def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
+def test_message_round_trips(message: Message) -> None:
     """Every field, of every kind, entries and their kinds included."""
     assert peer_messages.decode(peer_messages.encode(message)) == message
 
@@ -152,13 +152,13 @@ def test_append_result_keeps_its_released_encoding() -> None:
         (peer_messages.encode_forward_closed([7, 8]), peer_messages.FORWARD_CLOSED, (7, 8)),
     ],
 )
-def test_what_is_forwarded_comes_out_as_it_went_in(payload: bytes, code: int, content: Any) -> None:
+def test_forwarded_messages_round_trip(payload: bytes, code: int, content: Any) -> None:
     """The client's bytes are not looked at on the way (R7)."""
     assert peer_messages.decode(payload) == (code, content)
 
 
 @pytest.mark.parametrize("number", [-1, 1 << 53, (1 << 64) - 1])
-def test_a_number_that_no_member_has_is_refused(number: int) -> None:
+def test_out_of_range_number_is_refused(number: int) -> None:
     """A term made durable that no frame can carry would be the end of its node, at each start again."""
     with pytest.raises(BadFrame, match=rf"message 1 .* (>= 0|<= {(1 << 53) - 1}) - at `\$\[1\]`"):
         peer_messages.decode(pack([peer_messages.REQUEST_VOTE, number, 0, 0, False, False]))
@@ -200,7 +200,7 @@ def damaged(draw: Any) -> bytes:
 
 @settings(max_examples=examples(1_000))
 @given(payload=st.one_of(st.binary(max_size=40), odd.map(pack), damaged()))
-def test_what_is_no_message_is_refused_where_the_link_can_be_closed(payload: bytes) -> None:
+def test_malformed_message_is_refused_at_the_link(payload: bytes) -> None:
     """BadFrame, when the frame arrives and by nothing else: a turn that failed would end the node."""
     try:
         message = peer_messages.decode(payload)
@@ -274,7 +274,7 @@ def test_a_node_goes_on_after_a_members_bad_frame(payload: bytes) -> None:
     assert nodes.leader() == leader
 
 
-def test_a_membership_that_is_none_is_refused_with_its_frame() -> None:
+def test_malformed_membership_is_refused_with_its_frame() -> None:
     """An entry whose data is no membership closes the link; taken, it would end the node in a turn."""
     bad = Entry(Index(5), Term(1), EntryKind.MEMBERSHIP, 0, 0, b"\x93\x01\x02\x03")
     message = AppendEntries(

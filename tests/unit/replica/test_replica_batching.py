@@ -29,7 +29,7 @@ def follow(nodes: Nodes, conn: int, *, after: int) -> None:
 
 
 @pytest.mark.parametrize(("commands", "waits"), [(LARGE - 1, False), (LARGE, True)])
-def test_entries_gather_only_after_a_large_one(commands: int, waits: bool) -> None:
+def test_apply_batching_starts_only_after_a_large_entry(commands: int, waits: bool) -> None:
     """The leader answers meanwhile, for the followers write as before. They catch up by themselves."""
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
     follow(nodes, conn, after=commands)
@@ -41,7 +41,7 @@ def test_entries_gather_only_after_a_large_one(commands: int, waits: bool) -> No
     assert (before, table.lock_count) == (int(waits), 0)
 
 
-def test_entries_gather_only_up_to_a_size(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_apply_batching_is_bounded_by_size(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower with much to apply would let others lead first (`election.would_serve_late`)."""
     monkeypatch.setattr(applier, "GATHER_SIZE", 10)
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
@@ -51,7 +51,7 @@ def test_entries_gather_only_up_to_a_size(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.parametrize("ends", [True, False])
-def test_what_has_gathered_lets_a_write_go_first(ends: bool) -> None:
+def test_batched_apply_yields_to_a_write(ends: bool) -> None:
     """It is applied when the write is done, or has taken too long: a slow disk must not keep the table back."""
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
     follow(nodes, conn, after=LARGE)
@@ -93,7 +93,7 @@ def just_kept_alive() -> tuple[Nodes, int, int]:
     return nodes, conn, session
 
 
-def test_keep_alives_go_with_the_heartbeats() -> None:
+def test_keep_alives_are_confirmed_with_heartbeats() -> None:
     """One a millisecond for ten heartbeats: a round with each and no other, and all are answered with no more input."""
     nodes, conn, session = just_kept_alive()
     state = nodes.replicas[nodes.leader()].raft.state
@@ -134,7 +134,7 @@ def test_a_leader_that_is_deposed_as_its_heartbeat_is_due_begins_no_round() -> N
     assert nodes.took(conn)[0][:2] == (4, Status.NO_QUORUM)
 
 
-def test_only_a_keep_alive_that_would_wait_anyway_is_worth_no_turn() -> None:
+def test_only_a_deferrable_keep_alive_skips_the_wakeup() -> None:
     """Not one that has other requests beside it, that a follower passes on, or that would get a round at once."""
     nodes, _, session = just_kept_alive()
     leader, follower = (nodes.replicas[node].ticks for node in (nodes.leader(), nodes.follower()))

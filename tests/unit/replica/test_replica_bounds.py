@@ -130,7 +130,7 @@ def test_a_leader_does_not_run_ahead_of_its_followers_in_a_mass_expiry(narrow: N
     assert (ahead, narrow.table().lock_count) == (60, 0)
 
 
-def test_nor_does_it_when_very_many_waits_end(
+def test_leader_does_not_outrun_followers_in_a_mass_wait_timeout(
     narrow: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It sleeps meanwhile, also in the middle of a scan. A second later the same holds again."""
@@ -234,7 +234,7 @@ def test_a_session_that_does_not_live_has_no_route() -> None:
     assert (answer[1], routes) == (Status.SESSION_EXPIRED, [])
 
 
-def test_the_last_connection_that_spoke_has_the_route_and_the_other_none() -> None:
+def test_session_is_routed_to_its_most_recent_connection() -> None:
     nodes = Nodes(3)
     leader = nodes.lead()
     first, second = nodes.connect(leader), nodes.connect(leader)
@@ -290,7 +290,7 @@ def test_closed_connections_that_wait_for_a_leader_are_bounded(
 # the clock of an election
 
 
-def test_what_waits_at_an_election_has_come_before_all_deadlines_of_the_new_leader() -> None:
+def test_input_queued_at_an_election_precedes_the_new_leaders_deadlines() -> None:
     """Its stamp was of the clock that the election replaced: it must neither hold expiry back nor be overtaken (L3, L7)."""
     inbox = Inbox()
     origin = ClientConnection(node=NO_NODE, conn_id=5, principal="", address="c")

@@ -391,7 +391,7 @@ def test_frames_for_a_leader_that_does_not_serve_yet_are_bounded(
 # the end of leadership (R4)
 
 
-def test_what_was_appended_is_unknown_and_the_rest_was_not_taken() -> None:
+def test_on_step_down_appended_requests_are_unknown_and_the_rest_refused() -> None:
     """A leader that steps down never says "failed" for an entry that may yet be committed (R4)."""
     nodes = Nodes()
     leader = nodes.lead()

@@ -12,7 +12,7 @@ from tests.unit.replica.kit import LATE_MS, MS, RELEASE, Nodes, fail_over, held,
 # failovers (L5, L6)
 
 
-def test_a_leaders_last_words_do_not_undo_the_end_of_its_link() -> None:
+def test_last_leader_messages_do_not_mask_the_lost_link() -> None:
     """A busy follower reads both in one turn, and must not wait an election timeout for more."""
     nodes, _, _, _ = with_lock(ttl_ms=10_000)
     old = nodes.leader()
@@ -25,7 +25,7 @@ def test_a_leaders_last_words_do_not_undo_the_end_of_its_link() -> None:
     assert nodes.until(nodes.leader) <= LINK_LOST_PAUSE_US // MS + 20
 
 
-def test_a_follower_that_is_far_behind_rests_for_an_election(
+def test_lagging_follower_pauses_apply_during_an_election(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its vote must not wait for long turns. Afterwards it goes on."""
@@ -64,7 +64,7 @@ def test_a_turn_applies_few_entries_however_small(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("awaited", [True, False])
-def test_who_catches_up_lets_writes_go_first_if_the_majority_waits_for_them(
+def test_catching_up_follower_yields_to_writes_that_the_quorum_needs(
     monkeypatch: pytest.MonkeyPatch, awaited: bool
 ) -> None:
     """Even then a disk that hangs only halves its speed. Where the others commit without it, it loses no turn."""
@@ -190,7 +190,7 @@ def test_a_grant_after_a_short_wait_has_its_whole_ttl_without_a_renewal(fails_ov
     assert expected_ms - 20 <= passed <= expected_ms + LATE_MS
 
 
-def test_an_offer_has_its_time_again_after_a_failover() -> None:
+def test_offer_deadline_restarts_after_a_failover() -> None:
     """Nobody may have heard of it: the new leader gives it min(ttl, 2 s) from the election (L5, L10)."""
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     waiter = nodes.connect(leader)
@@ -207,7 +207,7 @@ def test_an_offer_has_its_time_again_after_a_failover() -> None:
 
 
 @pytest.mark.parametrize(("ttl_ms", "expected_ms"), [(500, 500), (60_000, 2_000), (0, 2_000)])
-def test_an_offer_that_nobody_takes_up_passes_on(ttl_ms: int, expected_ms: int) -> None:
+def test_unaccepted_offer_passes_to_the_next_waiter(ttl_ms: int, expected_ms: int) -> None:
     """After min(ttl, 2 s); in a session, of the session's ttl (L10)."""
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     waiter = nodes.connect(leader)
@@ -224,7 +224,7 @@ def test_an_offer_that_nobody_takes_up_passes_on(ttl_ms: int, expected_ms: int) 
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 5_000])
-def test_an_offer_that_is_taken_up_is_a_lock(ttl_ms: int) -> None:
+def test_accepted_offer_becomes_a_lock(ttl_ms: int) -> None:
     """Its first renewal goes through the log, and its time as an offer is over (L10)."""
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     waiter = nodes.connect(leader)
@@ -304,7 +304,7 @@ def test_a_new_leader_continues_the_clock_of_its_log() -> None:
     assert (len(elected), first) == (1, log_stamp)
 
 
-def test_consensus_knows_how_far_each_table_is() -> None:
+def test_raft_tracks_each_nodes_applied_index() -> None:
     """By this a node that would serve late lets others lead."""
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     nodes.ask(conn, (RELEASE, 4, "r", token))

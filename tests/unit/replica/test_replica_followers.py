@@ -11,7 +11,7 @@ from tests.unit.replica.kit import ACQUIRE, MS, RELEASE, Nodes, keep_alive
 # followers (R6, R7)
 
 
-def test_a_follower_passes_a_request_on_once() -> None:
+def test_follower_forwards_a_request_once() -> None:
     """It sends it to the leader, and gives the answer back under the client's own id (R7)."""
     nodes = Nodes()
     leader = nodes.lead()
@@ -72,7 +72,7 @@ def answered_unknown() -> tuple[Nodes, int, int]:
     return nodes, conn, session
 
 
-def test_a_late_result_for_what_was_answered_unknown_is_dropped() -> None:
+def test_late_result_after_an_unknown_answer_is_dropped() -> None:
     """A request has one answer (R7)."""
     nodes, conn, _ = answered_unknown()
     first = [m for m in nodes.took(conn) if m[0] == 5]
@@ -172,7 +172,7 @@ def test_an_event_reaches_a_client_behind_a_follower() -> None:
     assert [m[:4] for m in nodes.took(waiter)] == [(0, Event.OFFERED, session, 1)]
 
 
-def test_what_comes_between_two_leaders_waits_for_the_next() -> None:
+def test_requests_between_leaders_wait_for_the_next_one() -> None:
     """Its client need not ask again: an election takes less time than most pauses between attempts."""
     nodes = Nodes()
     old = nodes.lead()
@@ -201,7 +201,7 @@ def clients_of_followers() -> tuple[Nodes, int, list[int], list[int], list[int]]
     [(False, 2, {Status.OK, Status.OVERLOADED}), (True, 0, {Status.OVERLOADED})],
     ids=["many", "the audit is full"],
 )
-def test_what_waited_for_a_leader_is_bounded_like_all_else(
+def test_requests_waiting_for_a_leader_are_bounded(
     monkeypatch: pytest.MonkeyPatch, full: bool, in_the_log: int, statuses: set[Status]
 ) -> None:
     """Requests that queued up during an election count against the new leader's admission limit.
@@ -233,7 +233,7 @@ def test_what_waited_for_a_leader_is_bounded_like_all_else(
     assert (most, len(answers), set(answers)) == (in_the_log, 10, statuses)
 
 
-def test_what_waited_for_a_leader_goes_on_a_little_at_a_time(
+def test_requests_waiting_for_a_leader_are_released_gradually(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A new leader has thousands of frames of its own clients, and lets nobody wait for all of them; in their order."""
@@ -350,7 +350,7 @@ def test_connections_behind_a_node_that_is_gone_are_forgotten() -> None:
 @pytest.mark.parametrize(
     ("ttl_ms", "status"), [(1_000, Status.OK), (60_000, Status.QUOTA_EXCEEDED)]
 )
-def test_a_session_that_ended_unheard_leaves_its_place(
+def test_silently_expired_session_frees_its_connection_slot(
     monkeypatch: pytest.MonkeyPatch, ttl_ms: int, status: Status
 ) -> None:
     """Its connection was told of no end, since the leader had lost the way to it: only the living count."""
@@ -380,7 +380,7 @@ def test_a_leader_that_steps_down_forgets_connections_behind_followers() -> None
     assert nodes.replicas[old].clients.remote == {}
 
 
-def test_a_leader_that_is_heard_and_cannot_be_asked_is_none_for_clients() -> None:
+def test_leader_reachable_only_one_way_gives_no_quorum() -> None:
     """Its call to this node stands, and this node's to it does not: a client is told so, and goes to another node."""
     nodes = Nodes()
     leader = nodes.lead()

@@ -36,7 +36,7 @@ def statuses(count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("asked", [200, 2_000])
-def test_a_connection_that_asks_without_end_waits_for_itself(asked: int) -> None:
+def test_flooding_connection_delays_only_itself(asked: int) -> None:
     """A turn takes on so much and no more, and who asks for one thing has it in the same turn."""
     nodes, flood = one_node()
     other = nodes.connect(1)
@@ -52,7 +52,7 @@ def test_a_connection_that_asks_without_end_waits_for_itself(asked: int) -> None
     assert (goes_on, first[0] + len(nodes.took(flood))) == (True, asked)
 
 
-def test_what_is_sent_before_the_end_of_a_connection_is_done() -> None:
+def test_requests_sent_before_a_close_are_executed() -> None:
     """A client releases and hangs up: the release is done, however much of it waits before."""
     nodes, conn = one_node()
     session = nodes.open(conn)
@@ -87,7 +87,7 @@ def test_the_leader_is_told_of_an_end_after_the_last_request_before_it() -> None
     assert (len(nodes.forwarded), nodes.replicas[leader].clients.remote) == (1, {})
 
 
-def test_after_a_bad_frame_nothing_of_a_connection_is_looked_at() -> None:
+def test_input_after_a_bad_frame_is_ignored() -> None:
     """It is closed: what waits behind the bad frame has no effect."""
     nodes, conn = one_node()
     session = nodes.open(conn)
@@ -102,7 +102,7 @@ def test_after_a_bad_frame_nothing_of_a_connection_is_looked_at() -> None:
     )
 
 
-def test_a_client_of_which_much_waits_is_not_read_from() -> None:
+def test_client_with_a_large_backlog_is_paused() -> None:
     """Until its frames have had their turns; a connection that is gone is read to its end."""
     nodes, conn = one_node()
     replica = nodes.replicas[1]
@@ -142,7 +142,7 @@ def test_renewals_keep_up_beside_a_flood_of_acquires() -> None:
     assert 0 < sum(len(nodes.took(flood)) for flood in floods) < 10_000 // 3
 
 
-def test_the_last_quarter_of_the_ordinary_budget_is_for_who_asks_for_little(
+def test_last_quarter_of_the_budget_is_reserved_for_light_clients(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A flood does not let others be told OVERLOADED."""
@@ -184,7 +184,7 @@ def wanted_turn(nodes: Nodes, node: int, kind: type) -> list[bool]:
     return [wants for i, what, wants in nodes.wanted_turn if i == node and isinstance(what, kind)]
 
 
-def test_answers_to_heartbeats_wake_nobody_who_waits_for_none() -> None:
+def test_heartbeat_replies_cause_no_needless_wakeup() -> None:
     """Followers answer every heartbeat. Only a read that waits for its round makes that worth a turn of its own."""
     nodes = Nodes()
     leader = nodes.lead()
@@ -198,7 +198,7 @@ def test_answers_to_heartbeats_wake_nobody_who_waits_for_none() -> None:
     assert (idle, True in wanted_turn(nodes, leader, bytes)) == ({False}, True)
 
 
-def test_a_leaders_disk_wakes_it_only_for_what_waits() -> None:
+def test_disk_completion_wakes_the_leader_only_for_pending_work() -> None:
     """Its own disk is one voice. It is waited for where one member alone has answered before it."""
     nodes = Nodes()
     leader = nodes.lead()
@@ -237,7 +237,7 @@ def test_a_leaders_disk_wakes_it_for_the_locks_of_a_session_that_ended() -> None
     assert wanted_turn(nodes, leader, WriteJob)[:1] == [True]
 
 
-def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
+def test_unblocked_renewal_starts_a_quorum_check_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It waited for a logged change of its lease, and the turn that applies that begins its round."""
@@ -261,7 +261,7 @@ def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
     assert (before, reads.awaits_round) == (False, True)
 
 
-def test_renewals_of_one_lease_wait_for_each_other_once() -> None:
+def test_renewals_of_one_lease_serialize_in_linear_time() -> None:
     """Each goes through the log after the one before, and the work does not grow quadratically."""
     instructions = []
     for count in (50, 200):

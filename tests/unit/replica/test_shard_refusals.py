@@ -132,7 +132,7 @@ def test_a_shard_cannot_be_confirmed_before_it_has_joined():
         (False, CONFIRMED_SINCE - 1, True),
     ],
 )
-def test_a_restarted_node_is_confirmed_by_a_member_that_is_or_that_is_older(
+def test_restarted_node_is_confirmed_by_a_confirmed_or_older_member(
     peer_is_confirmed, peer_version, expected
 ):
     served, _, _ = shard_zero(joined=True, confirmed=False)

@@ -18,9 +18,7 @@ def leaders_and_terms(nodes: Nodes) -> set[tuple[int, int]]:
 
 
 @given(idle_ms=st.integers(1, 40), pause_ms=pauses_ms, late=st.sets(st.integers(1, 3), max_size=2))
-def test_a_machine_that_stood_still_needs_no_election(
-    idle_ms: int, pause_ms: int, late: set[int]
-) -> None:
+def test_machine_stall_causes_no_election(idle_ms: int, pause_ms: int, late: set[int]) -> None:
     """A node does not take its own pause for the silence of its peers, which would depose a healthy leader.
 
     This holds whenever and for however long the machine pauses, and whichever nodes resume 40 ms after the others.
@@ -40,7 +38,7 @@ def test_a_machine_that_stood_still_needs_no_election(
 
 
 @given(pauses=st.lists(pauses_ms, min_size=1, max_size=3))
-def test_a_write_that_stood_still_with_the_machine_is_no_slow_disk(pauses: list[int]) -> None:
+def test_write_delayed_by_a_machine_stall_is_not_a_slow_disk(pauses: list[int]) -> None:
     """The followers have theirs done, and the leader's disk thread is the last to run again."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     before = leaders_and_terms(nodes)

@@ -32,7 +32,7 @@ def test_a_turn_between_ticks_does_far_less() -> None:
     assert between.count < 0.6 * at_tick.count
 
 
-def test_a_tick_follows_a_turn_that_was_none_and_then_the_node_sleeps() -> None:
+def test_node_ticks_once_after_activity_and_then_sleeps() -> None:
     """That turn may have added a timer. An idle node does not tick for nothing."""
     nodes, *_ = with_lock(count=1)
     tick_us, ticked_us = tick(nodes), nodes.now_us
@@ -65,7 +65,7 @@ def test_leases_end_on_time_among_many_turns(step_us: int, count: int) -> None:
     assert nodes.table().lock_count == 0
 
 
-def test_what_became_due_during_a_write_goes_with_the_next_entry() -> None:
+def test_expiries_due_during_a_write_join_the_next_entry() -> None:
     """The tick could not propose. Under load none might ever come while no write is under way."""
     nodes, _, conn, _ = with_lock(count=1, ttl_ms=100)
     nodes.slow_disks = {1}

@@ -97,7 +97,7 @@ def test_a_cluster_is_set_durably() -> None:
 
 
 @pytest.mark.parametrize("audit_full", ["drop_oldest", "refuse_acquires"])
-def test_what_happens_to_a_full_audit_outlives_a_restart(audit_full: str) -> None:
+def test_audit_full_policy_survives_a_restart(audit_full: str) -> None:
     """It is told to newcomers with the hello, as the ttl is."""
     disk = SimDisk(rng=random.Random(1))
     store = opened(disk)
@@ -120,7 +120,7 @@ def test_the_ttl_of_logged_renewals_outlives_a_restart(ttl_ms: int) -> None:
     assert opened(disk).logged_renewal_ttl_ms == ttl_ms
 
 
-def test_a_driver_goes_on_from_what_the_disk_holds() -> None:
+def test_replica_resumes_from_the_disk_state() -> None:
     """Term, vote and entries are those that were synced; nothing is applied before it is committed again."""
     disk = SimDisk(rng=random.Random(1))
     store = bootstrapped(disk)
@@ -148,7 +148,7 @@ def test_a_driver_goes_on_from_what_the_disk_holds() -> None:
     assert again.config.logged_renewal_ttl_ms == 30_000
 
 
-def test_what_a_start_read_is_let_go() -> None:
+def test_entries_read_at_startup_are_not_retained() -> None:
     """Only the core has the log from then on: what it compacts is free."""
     disk = SimDisk(rng=random.Random(1))
     store = bootstrapped(disk).store

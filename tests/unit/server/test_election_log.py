@@ -9,7 +9,7 @@ from raftlock.server.election_log import (
 )
 
 
-def test_a_first_leader_is_no_loss() -> None:
+def test_first_leader_is_not_counted_as_a_change() -> None:
     """A start, a change, and another one are no trouble; nor is the same leader, nor none."""
     elections = Elections()
 
@@ -17,7 +17,7 @@ def test_a_first_leader_is_no_loss() -> None:
     assert elections.led(4, term=8, leader=0) == 0
 
 
-def test_many_are_told_with_their_number_once_a_minute() -> None:
+def test_frequent_leader_changes_are_logged_once_a_minute() -> None:
     """From the third on; those of a minute later are counted together."""
     elections = Elections()
     said = [elections.led(10.0 * n, term=n + 1, leader=1 + n % 2) for n in range(12)]
@@ -27,7 +27,7 @@ def test_many_are_told_with_their_number_once_a_minute() -> None:
     assert WARN_EVERY_S == 60
 
 
-def test_what_is_long_ago_does_not_count() -> None:
+def test_old_leader_changes_do_not_count() -> None:
     """One each two minutes is never three within five."""
     elections = Elections()
     said = [elections.led(n * (WINDOW_S / 2 + 1), term=n + 1, leader=1) for n in range(20)]
@@ -35,7 +35,7 @@ def test_what_is_long_ago_does_not_count() -> None:
     assert said == [0] * 20
 
 
-def test_a_time_without_a_leader_is_told_and_again_each_minute() -> None:
+def test_missing_leader_is_logged_every_minute() -> None:
     """Not an election, and not what was before the last leader."""
     elections = Elections()
     assert [elections.no_leader(now_s) for now_s in (0, 1, LEADERLESS_S - 1)] == [0, 0, 0]

@@ -158,7 +158,7 @@ def test_a_node_at_an_ipv6_address_can_be_asked() -> None:
 
 
 @pytest.mark.usefixtures("_collector")
-async def test_a_member_that_is_not_understood_fills_no_log(
+async def test_unintelligible_peer_does_not_flood_the_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It calls again at once, for as long as its build is another: the same line is written once a minute."""
@@ -175,7 +175,7 @@ async def test_a_member_that_is_not_understood_fills_no_log(
 
 
 @pytest.mark.usefixtures("_collector")
-async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
+async def test_disk_thread_runs_between_back_to_back_turns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new leader arms leases in short turns. Its first writes took up to 38 ms, and its clients waited for them."""

@@ -39,7 +39,7 @@ def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
     assert (during, open_files(tmp_path)) == (["", "/d", "/lock"], [])
 
 
-def test_a_second_close_closes_nothing_of_others(tmp_path: Path) -> None:
+def test_second_close_does_not_close_reused_descriptors(tmp_path: Path) -> None:
     """The numbers may be somebody else's by then."""
     disk = OsDisk(tmp_path)
     disk.lock()
@@ -50,7 +50,7 @@ def test_a_second_close_closes_nothing_of_others(tmp_path: Path) -> None:
         assert open_files(tmp_path) == ["/theirs", "/theirs too"]
 
 
-def test_a_volume_s_own_folder_is_passed_over(tmp_path: Path) -> None:
+def test_lost_and_found_is_ignored(tmp_path: Path) -> None:
     """A data directory may be the top of a volume, where `lost+found` stands."""
     (tmp_path / "lost+found").mkdir()
     disk = OsDisk(tmp_path)
@@ -59,7 +59,7 @@ def test_a_volume_s_own_folder_is_passed_over(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_files_are_the_owner_s_alone(tmp_path: Path) -> None:
+def test_files_are_private_to_the_owner(tmp_path: Path) -> None:
     """Nobody else may read what locks there are."""
     disk = OsDisk(tmp_path)
     disk.lock()

@@ -29,7 +29,7 @@ def test_a_start_removes_leftovers() -> None:
     assert disk.list() == kept
 
 
-def test_a_start_takes_the_room_of_the_next_segment() -> None:
+def test_start_reclaims_the_spare_segment() -> None:
     """A node restarts on a full disk: the votes and the last segment are rewritten in the space of the preallocated segment."""
     disk = sim_disk()
     run = run_on(disk)

@@ -44,7 +44,7 @@ def logs(draw: st.DrawFn) -> list[Entry]:
 
 
 @given(logs())
-def test_entries_come_back(log: list[Entry]) -> None:
+def test_entries_round_trip(log: list[Entry]) -> None:
     """Decoding gives what was encoded."""
     assert decode_entries(encode_entries(log)) == log
 
@@ -87,19 +87,19 @@ def test_an_unknown_kind_is_refused() -> None:
 
 
 @given(st.builds(SegmentHeader, U64, U64, st.integers(0, 2**32 - 1)), st.binary(max_size=8))
-def test_a_segment_header_comes_back(header: SegmentHeader, more: bytes) -> None:
+def test_segment_header_round_trips(header: SegmentHeader, more: bytes) -> None:
     """It is read whatever follows it."""
     assert decode_segment_header(encode_segment_header(header) + more) == header
 
 
 @given(st.binary(max_size=SEGMENT_HEADER_SIZE + 8))
-def test_any_bytes_are_no_segment_header(data: bytes) -> None:
+def test_random_bytes_are_not_a_segment_header(data: bytes) -> None:
     """Bytes that nobody checksummed are none."""
     assert decode_segment_header(data) is None
 
 
 @given(U64, U64, st.integers(0, 255), st.integers(0, 2**32 - 1), st.binary(min_size=1, max_size=40))
-def test_a_record_comes_back_in_its_place(
+def test_record_round_trips_at_its_position(
     number: int, segment: int, kind: int, seed: int, payload: bytes
 ) -> None:
     """It is whole behind the record that seeded it, and behind no other."""
@@ -115,7 +115,7 @@ def test_a_record_comes_back_in_its_place(
 
 
 @given(st.binary(max_size=RECORD_HEADER_SIZE + 8))
-def test_any_bytes_are_no_record(data: bytes) -> None:
+def test_random_bytes_are_not_a_record(data: bytes) -> None:
     """Bytes that nobody checksummed are none, also behind the magic."""
     assert (decode_record_header(data), decode_record_header(RECORD_MAGIC + data)) == (None, None)
 

@@ -25,7 +25,7 @@ def content(disk: SimDisk) -> bytes:
     return disk.pread("f", 0, disk.size("f"))
 
 
-def test_what_was_synced_outlives_any_crash() -> None:
+def test_synced_data_survives_any_crash() -> None:
     """File and name are durable after fdatasync and fsync_dir."""
     found = []
     for kept in Kept:
@@ -36,7 +36,7 @@ def test_what_was_synced_outlives_any_crash() -> None:
     assert found == [b"abc"] * len(Kept)
 
 
-def test_nothing_and_all_are_what_they_say() -> None:
+def test_crash_keeps_none_half_or_all_of_unsynced_data() -> None:
     """A power cut that keeps nothing loses every unsynced byte and name; one that keeps all or half, none or half of them."""
     found = {}
     for kept in (Kept.NOTHING, Kept.HALF, Kept.ALL):
@@ -53,7 +53,7 @@ def test_nothing_and_all_are_what_they_say() -> None:
     }
 
 
-def test_what_was_cut_off_may_be_back_until_it_is_synced() -> None:
+def test_unsynced_truncation_may_be_undone() -> None:
     """A power cut keeps the cut or not; after a sync it is there."""
     found = {}
     for kept, synced in ((Kept.NOTHING, False), (Kept.ALL, False), (Kept.NOTHING, True)):
@@ -123,7 +123,7 @@ def test_the_end_of_a_process_loses_nothing() -> None:
     assert content(disk) == b"abcdef"
 
 
-def test_a_sync_that_failed_is_not_made_good() -> None:
+def test_failed_sync_is_not_repaired_by_a_later_one() -> None:
     """The next sync succeeds without having written, as on Linux: the bytes are seen until the power goes."""
     lost = False
     for seed in range(20):
@@ -153,7 +153,7 @@ def test_a_crash_comes_between_two_calls() -> None:
     assert content(disk) == b"Abc"
 
 
-def test_a_full_disk_takes_what_fits() -> None:
+def test_full_disk_accepts_a_partial_write() -> None:
     """Zeros are appended as far as they fit; a write that does not fit is not made."""
     disk = with_file(synced=b"abc")
     disk.capacity = 10
@@ -181,7 +181,7 @@ def test_a_clone_is_independent() -> None:
     assert (disk.pread("g", 0, 1), copy.pread("g", 0, 1)) == (b"1", b"3")
 
 
-def test_rot_changes_what_is_at_rest() -> None:
+def test_corruption_survives_a_crash() -> None:
     """A flipped bit and a cut outlive a crash."""
     disk = with_file(synced=b"abc")
     disk.flip_bit("f", 0, 1)

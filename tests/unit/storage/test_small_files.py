@@ -53,7 +53,7 @@ def test_a_vote_is_written_to_both_copies_one_after_the_other() -> None:
     assert disk.calls == [f"pwrite {A}", f"fdatasync {A}", f"pwrite {B}", f"fdatasync {B}"]
 
 
-def test_the_last_vote_comes_back() -> None:
+def test_last_vote_is_recovered() -> None:
     """Of several, also of one term."""
     disk = voted(MemoryDisk(), vote(1, 0), vote(1, 3), vote(9, 0))
 
@@ -177,7 +177,7 @@ FULL = Identity(
 
 
 @pytest.mark.parametrize("identity", [FULL, Identity(node_id=NodeId(9), incarnation="9" * 32)])
-def test_an_identity_comes_back(identity: Identity) -> None:
+def test_identity_round_trips(identity: Identity) -> None:
     """With a cluster and without one."""
     disk = MemoryDisk()
     write_identity(disk, identity)

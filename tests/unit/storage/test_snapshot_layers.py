@@ -22,7 +22,7 @@ def begun(disk: MemoryDisk, base: SnapshotMeta | None, *chunks: bytes) -> Snapsh
 
 
 @given(st.lists(st.lists(st.binary(max_size=20), max_size=3), min_size=1, max_size=4))
-def test_layers_come_back_at_a_start_and_at_a_peer(layers: list[list[bytes]]) -> None:
+def test_layers_load_at_startup_and_on_a_peer(layers: list[list[bytes]]) -> None:
     """In order, under what the last writer said."""
     disk, meta = MemoryDisk(), None
     for chunks in layers:
@@ -36,7 +36,7 @@ def test_layers_come_back_at_a_start_and_at_a_peer(layers: list[list[bytes]]) ->
     assert found == [(meta, [chunk for chunks in layers for chunk in chunks])] * 2
 
 
-def test_an_increment_gets_its_name_when_it_is_durable() -> None:
+def test_increment_is_renamed_once_durable() -> None:
     """Sync, rename, sync of the directory."""
     disk = Diary()
     base = begun(disk, None).finish()
@@ -47,7 +47,7 @@ def test_an_increment_gets_its_name_when_it_is_durable() -> None:
     assert disk.calls[3:] == [f"fdatasync {NAME}", f"rename {NAME} {file_name(meta)}", "fsync_dir"]
 
 
-def test_an_increment_without_its_name_is_cut_at_a_start() -> None:
+def test_uncommitted_increment_is_truncated_at_startup() -> None:
     """At every length, also all of it."""
     disk = MemoryDisk()
     base = begun(disk, None, b"whole").finish()
@@ -58,7 +58,7 @@ def test_an_increment_without_its_name_is_cut_at_a_start() -> None:
         assert (SnapshotFiles(crashed).recover(), crashed.size(NAME)) == (base, base.size)
 
 
-def test_an_increment_with_its_name_is_never_cut() -> None:
+def test_committed_increment_is_never_truncated() -> None:
     """The log was cut for it: a file that lacks any of it is refused, also one that ends with an earlier layer."""
     disk = MemoryDisk()
     name = file_name(begun(disk, begun(disk, None, b"whole").finish(), b"more").finish())
@@ -77,7 +77,7 @@ def test_an_increment_behind_another_snapshot_is_refused() -> None:
     assert refusal(other) == (name, base.size, "the increment belongs to a different snapshot")
 
 
-def test_nobody_sees_an_increment_under_way_and_it_leaves_nothing() -> None:
+def test_unfinished_increment_is_invisible_and_leaves_nothing() -> None:
     """A peer reads the snapshot that it was told of."""
     disk = MemoryDisk()
     base = begun(disk, None, b"whole").finish()
@@ -91,7 +91,7 @@ def test_nobody_sees_an_increment_under_way_and_it_leaves_nothing() -> None:
     assert (seen, disk.files) == ((before, [b"whole"]), {NAME: before})
 
 
-def test_nothing_may_follow_the_last_layer_of_what_was_received() -> None:
+def test_data_after_the_last_received_layer_is_refused() -> None:
     """The next increment would be written behind it, where no start finds it."""
     disk = MemoryDisk()
     meta = begun(disk, None).finish()

@@ -43,7 +43,7 @@ def refusal(disk: MemoryDisk) -> tuple[str, int, str]:
 
 
 @given(st.lists(st.binary(max_size=50), max_size=6))
-def test_a_snapshot_comes_back(chunks: list[bytes]) -> None:
+def test_snapshot_round_trips(chunks: list[bytes]) -> None:
     """What names it, and its chunks, are those that were written."""
     disk = MemoryDisk()
     writer = SnapshotWriter(disk, META)
@@ -67,7 +67,7 @@ def test_chunks_that_are_written_together_make_the_same_file(chunks: list[bytes]
     assert (pwrite.call_count, disk.files) == (1, saved(*chunks).files)
 
 
-def test_a_snapshot_gets_its_name_when_it_is_durable() -> None:
+def test_snapshot_is_renamed_once_durable() -> None:
     """Temporary file, sync, rename, sync of the directory."""
     disk = Diary()
 
@@ -93,7 +93,7 @@ def test_only_the_newest_snapshot_is_kept() -> None:
     assert (found.index, disk.list()) == (11, [file_name(found)])
 
 
-def test_no_snapshot_is_none() -> None:
+def test_missing_snapshot_loads_as_none() -> None:
     """An empty directory has none."""
     assert SnapshotFiles(MemoryDisk()).recover() is None
 
@@ -192,7 +192,7 @@ def test_any_bytes_are_refused(data: bytes) -> None:
         refusal(MemoryDisk({NAME: content}))
 
 
-def test_a_size_that_lies_costs_no_memory() -> None:
+def test_forged_size_allocates_no_memory() -> None:
     """A damaged size of four gigabytes in a file of sixteen megabytes is refused with little memory."""
     disk = saved(bytes(16 << 20))
     disk.files[NAME] = overwritten(disk.files[NAME], HEAD_SIZE, b"\xff\xff\xff\xf0")
@@ -267,7 +267,7 @@ def test_a_snapshot_is_received_once() -> None:
 
 
 @pytest.mark.parametrize("call", ["create", "pwrite"])
-def test_no_room_for_a_snapshot_is_no_failure(call: str) -> None:
+def test_full_disk_during_a_snapshot_is_not_fatal(call: str) -> None:
     """Its temporary file finds no room: NoRoom, and the process goes on (decision 12)."""
     disk = sim_disk()
     disk.fail_once(call, errno.ENOSPC)
@@ -286,7 +286,7 @@ def test_a_failing_disk_ends_a_snapshot(call: str) -> None:
         saved(b"a", disk=disk)  # type: ignore[arg-type]
 
 
-def test_a_received_snapshot_is_durable_before_it_has_its_name() -> None:
+def test_received_snapshot_is_durable_before_the_rename() -> None:
     """Sync, rename, sync of the directory, as for one of our own."""
     good = saved(b"state").files[NAME]
     disk = Diary()
@@ -308,7 +308,7 @@ def test_a_chunk_longer_than_its_file_is_refused() -> None:
 
 
 @given(st.lists(st.binary(max_size=50), max_size=6), st.integers(1, 100))
-def test_chunks_come_back_wherever_a_read_ends(chunks: list[bytes], read_size: int) -> None:
+def test_chunks_decode_at_any_read_boundary(chunks: list[bytes], read_size: int) -> None:
     """Within a size, within a chunk, or several times within one."""
     files = SnapshotFiles(saved(*chunks))
 

@@ -31,7 +31,7 @@ def refusal(disk: MemoryDisk) -> str:
     return str(caught.value)
 
 
-def test_a_directory_is_a_node_s_once_it_has_an_identity() -> None:
+def test_format_writes_the_identity_last() -> None:
     """Votes first, synced with their names; the identity last."""
     disk = Diary()
 
@@ -57,7 +57,7 @@ def test_a_vote_is_durable_before_the_entries_of_the_same_write() -> None:
     assert writes == ["vote", "vote", "wal-"]
 
 
-def test_a_term_below_the_log_s_is_refused() -> None:
+def test_term_below_the_logs_term_is_refused() -> None:
     """Votes that are older than the last entry are not this log's (decision 13)."""
     disk = MemoryDisk()
     run = run_on(disk)
@@ -135,7 +135,7 @@ def test_a_snapshot_is_durable_before_the_log_is_cut() -> None:
     )
 
 
-def test_no_room_is_an_answer() -> None:
+def test_full_disk_raises_no_room_and_can_be_retried() -> None:
     """prepare says so and may be asked again; a write that needs the segment is refused as a whole."""
     disk = sim_disk()
     run = run_on(disk)
@@ -224,7 +224,7 @@ def test_an_error_while_bootstrapping_or_formatting_is_a_failure() -> None:
     assert run.store._identity.cluster_id is None
 
 
-def test_a_failed_sync_is_lost_with_the_power() -> None:
+def test_power_loss_after_a_failed_sync_keeps_acknowledged_entries() -> None:
     """What was refused may be gone, and what was acknowledged before is there."""
     disk = sim_disk()
     run = run_on(disk)
@@ -245,13 +245,13 @@ def test_a_failure_is_a_storage_error() -> None:
     assert all(issubclass(e, StorageError) for e in (Damaged, DiskFailed, NoRoom, NotOurs))
 
 
-def test_a_segment_size_has_a_least() -> None:
+def test_segment_size_has_a_minimum() -> None:
     """Smaller ones are refused with the number that is allowed."""
     with pytest.raises(ValueError, match="segment_size is 100, but must be at least 4096"):
         StoreConfig(segment_size=100)
 
 
-def test_the_log_s_size_is_that_of_its_segments() -> None:
+def test_log_size_is_the_sum_of_its_segments() -> None:
     """Preallocated bytes count, the spare does not."""
     run = run_on(MemoryDisk())
     sizes = [run.store.log_bytes]
@@ -262,7 +262,7 @@ def test_the_log_s_size_is_that_of_its_segments() -> None:
     assert (sizes, run.store.free_bytes()) == ([0, CONFIG.segment_size], 1 << 60)
 
 
-def test_membership_and_cluster_come_back() -> None:
+def test_membership_and_cluster_are_recovered() -> None:
     """What bootstrap wrote is what a start says."""
     run = run_on(MemoryDisk())
 

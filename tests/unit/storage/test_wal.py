@@ -197,7 +197,7 @@ def test_damage_of_a_segment_that_another_follows_is_refused() -> None:
     )
 
 
-def test_a_segment_s_damaged_header_is_refused() -> None:
+def test_damaged_segment_header_is_refused() -> None:
     """A header that is not whole, over records that are, is damage, in the last segment too."""
     for name in (FIRST, SECOND, THIRD):
         disk = written(*[20] * 8)
@@ -309,7 +309,7 @@ def test_the_last_write_of_an_index_counts() -> None:
     assert wal_on(disk)[1] == entries(1, 4, term=1)
 
 
-def test_a_record_may_replace_more_than_is_left() -> None:
+def test_record_may_start_before_the_compacted_prefix() -> None:
     """After compaction a record may begin before the first entry that is left."""
     disk = MemoryDisk()
     wal, _ = wal_on(disk)
@@ -381,7 +381,7 @@ def test_a_first_segment_that_was_never_written_is_removed() -> None:
 
 @pytest.mark.parametrize("kept", Kept)
 @pytest.mark.parametrize("calls", range(8))
-def test_a_segment_that_was_begun_may_be_smaller_than_they_are_now(kept: Kept, calls: int) -> None:
+def test_unfinished_segment_opens_after_segment_size_grows(kept: Kept, calls: int) -> None:
     """The power is cut while a segment is begun, and the next start has a larger `segment_size`: nothing is damaged."""
     disk = sim_disk(calls)
     wal, _ = wal_on(disk)

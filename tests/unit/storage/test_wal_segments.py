@@ -158,7 +158,7 @@ def test_a_slice_that_failed_half_way_is_not_counted() -> None:
     )
 
 
-def test_another_error_while_preallocating_is_no_lack_of_room() -> None:
+def test_other_preallocation_errors_are_not_reported_as_no_room() -> None:
     """EIO stays what it is: the process ends."""
     disk = sim_disk()
     wal, _ = wal_on(disk)
@@ -237,7 +237,7 @@ def test_a_log_is_dropped_from_its_end() -> None:
     )
 
 
-def test_a_log_begins_anew_after_it_was_dropped() -> None:
+def test_log_restarts_after_it_was_dropped() -> None:
     """Segment 1 again, with no predecessor, and the next start reads it."""
     disk = MemoryDisk()
     wal = rolled(disk)

@@ -16,7 +16,7 @@ RELEASE = Release(1, "r", 5)
 
 
 @given(st.integers(0, 9), st.integers(0, 9))
-def test_what_is_all_ok_is_counted_like_all_else(acquires: int, releases: int) -> None:
+def test_bulk_counting_matches_per_answer_counting(acquires: int, releases: int) -> None:
     """Counting acquires and releases in bulk gives the same as counting each answer."""
     requests = [ACQUIRE] * acquires + [RELEASE] * releases
     quick, slow = Counters(), Counters()

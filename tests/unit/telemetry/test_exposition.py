@@ -71,7 +71,7 @@ def test_a_scrape_parses_and_holds_what_was_counted() -> None:
     assert "process_resident_memory_bytes" in families
 
 
-def test_openmetrics_is_there_for_who_asks() -> None:
+def test_openmetrics_is_served_on_request() -> None:
     """A scraper that accepts OpenMetrics gets it, with its end mark."""
     text, content_type = Exposition(lambda: {"raftlock_term": {(): 1}}).render(
         "application/openmetrics-text; version=1.0.0"

@@ -34,7 +34,7 @@ def logged(log_format: str, level: str = "info", *, tty: bool = False) -> str:
     return stream.getvalue()
 
 
-def test_programs_get_one_json_object_a_line() -> None:
+def test_json_log_has_one_object_per_line() -> None:
     """Each line is one object with time, level, node, logger, event and the event's fields."""
     lines = [json.loads(line) for line in logged("json").splitlines()]
 
@@ -58,7 +58,7 @@ def test_programs_get_one_json_object_a_line() -> None:
     assert all(line["time"].endswith("Z") for line in lines)
 
 
-def test_people_get_one_line_an_event() -> None:
+def test_text_log_has_one_line_per_event() -> None:
     """A value with spaces or line ends is quoted: an event never breaks its line."""
     lines = logged("text").splitlines()
 
@@ -73,12 +73,12 @@ def test_auto_is_text_on_a_terminal_only() -> None:
     assert ("event=elected" in logged("auto", tty=True), logged("auto")[0]) == (True, "{")
 
 
-def test_debug_shows_the_way_of_requests() -> None:
+def test_debug_level_traces_requests() -> None:
     """What costs nothing otherwise is there at debug level."""
     assert '"event": "request"' in logged("json", "debug")
 
 
-def test_what_may_lose_records_is_a_warning() -> None:
+def test_possible_record_loss_is_a_warning() -> None:
     """Other gaps are filled from other nodes; what a node dropped unshipped, others have dropped too."""
     stream = io.StringIO()
     logs.configure(level="debug", log_format="json", node_id=3, stream=stream)
@@ -96,7 +96,7 @@ def test_what_may_lose_records_is_a_warning() -> None:
 
 
 @pytest.mark.parametrize("name", ["disk_full", "snapshot_no_room", "snapshot_refused"])
-def test_what_needs_somebody_is_a_warning(name: str) -> None:
+def test_events_that_need_an_operator_are_warnings(name: str) -> None:
     """A node with `log_level = warning` says why it refuses locks, and why a member does not catch up."""
     stream = io.StringIO()
     logs.configure(level="warning", log_format="json", node_id=3, stream=stream)

@@ -218,7 +218,7 @@ def test_a_smaller_token_after_a_larger_one_is_found() -> None:
     assert not check_history(ops).passed
 
 
-def test_what_follows_the_end_of_a_lease_is_later_than_its_deadline() -> None:
+def test_observed_expiry_does_not_excuse_a_grant_before_the_deadline() -> None:
     """That one reader may have found a lease over excuses nobody who was answered before its deadline."""
     free = op(1, "get", 12, 60, None, {"status": "OK", "holder_token": 0})
     ops = [acquired(0, 0, 10, 5, 50), free, acquired(2, 12, 45, 6, 900)]
@@ -257,7 +257,7 @@ def test_a_grant_to_an_ended_session_is_found() -> None:
     assert [v.split(":")[0] for v in report.violations] == ["ended sessions get nothing"]
 
 
-def test_a_token_from_nowhere_is_found() -> None:
+def test_token_without_an_acquire_is_found() -> None:
     """A refusal may name a token that nobody was given only while some acquire's outcome allows it."""
     refused = op(1, "acquire", 20, 30, None, {"status": "HELD", "holder_token": 7}, Outcome.FAIL)
     lost = op(0, "acquire", 0, None)
@@ -280,7 +280,7 @@ def test_each_key_that_an_acquire_gave_up_explains_one_token(
     assert check_history([acquired(0, 0, 90, 5, 900, keys=keys), *shown]).passed == possible
 
 
-def test_an_offer_that_was_taken_away_at_once_needs_no_other_origin() -> None:
+def test_immediately_revoked_offer_needs_no_matching_acquire() -> None:
     """Its client asks again, in no time that would show it."""
     forced = op(1, "force_release", 10, 20, {"token": 4, "now": True}, {"status": "OK"})
 
@@ -379,7 +379,7 @@ def test_a_history_is_read_from_lines(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_no_history_is_refused(tmp_path: Path, line: str, problem: str) -> None:
+def test_malformed_history_is_refused(tmp_path: Path, line: str, problem: str) -> None:
     """A bad line is named with what is wrong with it."""
     file = tmp_path / "history.jsonl"
     file.write_text(line)

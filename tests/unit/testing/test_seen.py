@@ -29,7 +29,7 @@ HELD = ("acquire", 7, 0, 10, "OK")
     ],
     ids=["unknown", "while it is released", "at the deadline", "unheard"],
 )  # fmt: skip
-def test_what_has_an_order_passes(ops: list[tuple[str, int, int, int, str]]) -> None:
+def test_linearizable_history_passes(ops: list[tuple[str, int, int, int, str]]) -> None:
     """Operations that overlap may have happened either way."""
     history(*ops).check()
 
@@ -52,7 +52,7 @@ def test_what_has_an_order_passes(ops: list[tuple[str, int, int, int, str]]) -> 
     ],
     ids=["two holders", "one token twice", "back again", "before its time"],
 )  # fmt: skip
-def test_what_has_no_order_is_a_violation(
+def test_non_linearizable_history_is_a_violation(
     ops: list[tuple[str, int, int, int, str]], problem: str
 ) -> None:
     """The run fails, and says which lock it was."""

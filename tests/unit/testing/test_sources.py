@@ -11,7 +11,7 @@ SIMULATOR = "tests.verification.sim.command"
 
 
 @pytest.mark.slow
-def test_all_that_a_program_loads_is_its_source() -> None:
+def test_sources_include_every_loaded_module() -> None:
     """Every module of ours that the simulator has loaded when it runs a seed is among those that are hashed."""
     program = (
         "import sys; from tests.verification.sim.run import run_seed; import tests.verification.sim; run_seed(0, 'everything');"
@@ -22,7 +22,7 @@ def test_all_that_a_program_loads_is_its_source() -> None:
     assert set(done.stdout.split()) <= set(sources_of(SIMULATOR))
 
 
-def test_a_program_is_not_made_of_what_it_never_imports() -> None:
+def test_sources_exclude_modules_never_imported() -> None:
     """The cores, the client's session and the audit are the simulator's; the command line and HTTP are not."""
     found = set(sources_of(SIMULATOR))
 
@@ -37,7 +37,7 @@ def test_a_program_is_not_made_of_what_it_never_imports() -> None:
     }
 
 
-def test_the_hash_is_of_what_it_says() -> None:
+def test_source_hash_is_stable_and_differs_per_program() -> None:
     """The same source has the same hash, and another program has another one."""
     assert source_id(SIMULATOR) == source_id(SIMULATOR) != source_id("tests.verification.explore")
     assert len(source_id(SIMULATOR)) == 12

@@ -13,7 +13,7 @@ from tests.pem import Signer
 HOST = "127.0.0.1"
 
 
-def test_who_is_interrupted_reads_nothing_enciphered(tmp_path: Path) -> None:
+def test_interrupted_read_returns_no_ciphertext(tmp_path: Path) -> None:
     """What has come already is read as what it is, or not at all."""
     signer = Signer(tmp_path, "s")
     context = called(*signer.sign("node", HOST))
@@ -41,7 +41,7 @@ def test_who_is_interrupted_reads_nothing_enciphered(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("host", ["node1..example", "n" * 64])
-def test_a_name_that_cannot_be_written_is_one_that_is_not_found(host: str) -> None:
+def test_unencodable_host_name_is_a_resolution_error(host: str) -> None:
     """Python calls it a ValueError, which would end a thread that calls one member after the other."""
     with pytest.raises(OSError, match=f"{host} cannot be resolved: "):
         connect(f"{host}:7411", timeout_s=1)

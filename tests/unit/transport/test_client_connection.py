@@ -71,7 +71,7 @@ def test_a_megabyte_over_a_slow_line_is_taken() -> None:
     assert run(main) == (2, False)
 
 
-def test_a_busy_client_is_always_within_a_frame() -> None:
+def test_continuous_partial_frames_do_not_time_out() -> None:
     """Each read ends in the middle of another frame, for an hour: none of them is late."""
 
     async def main() -> tuple[int, bool]:
@@ -85,7 +85,7 @@ def test_a_busy_client_is_always_within_a_frame() -> None:
     assert run(main) == (720, False)
 
 
-def test_what_the_node_does_not_read_is_not_late() -> None:
+def test_frame_does_not_time_out_while_reading_is_paused() -> None:
     """A client with too many requests without an answer is not read from: its frame waits for the node."""
 
     async def main() -> tuple[bool, bool]:
@@ -102,7 +102,7 @@ def test_what_the_node_does_not_read_is_not_late() -> None:
     assert run(main) == (True, True)
 
 
-def test_a_stall_of_the_node_makes_nobody_late() -> None:
+def test_node_stall_times_out_no_frame() -> None:
     """The node stood still for an hour. What came meanwhile lies unread, and there is time to read it."""
 
     async def main() -> bool:
@@ -161,7 +161,7 @@ def test_a_thousand_small_frames_are_handed_on_a_few_at_a_time() -> None:
     assert run(main) == [once, once, 2 * once, 2 * once, 3 * once]
 
 
-def test_who_is_too_slow_is_told_so() -> None:
+def test_slow_sender_gets_a_timeout_reason() -> None:
     """It is counted by its reason, and the client hears why before the connection is closed."""
     node, connection = Mock(), Mock()
 
@@ -183,7 +183,7 @@ def test_who_is_too_slow_is_told_so() -> None:
     ],
     ids=["whole", "the rest of another", "over the limit, and after that"],
 )
-def test_a_read_that_looks_like_one_frame_is_taken_for_what_it_is(
+def test_single_frame_fast_path_matches_the_parser(
     reads: list[bytes], payloads: list[bytes]
 ) -> None:
     """Such reads have a short way past the parser."""

@@ -85,7 +85,7 @@ async def test_the_kernel_gives_a_silent_host_up_in_time() -> None:
     assert (values, kept_alive) == ([1, 1, 3, 3_000], 1)
 
 
-async def test_last_words_arrive_although_input_is_left() -> None:
+async def test_final_message_arrives_despite_unread_input() -> None:
     """One that goes on sending after its frame was refused still reads why, and then the end."""
     recorder = Recorder()
     _, other = await pair(recorder)
@@ -106,7 +106,7 @@ async def test_last_words_arrive_although_input_is_left() -> None:
     )
 
 
-async def test_one_that_sends_without_end_lets_the_others_have_their_turn() -> None:
+async def test_flooding_sender_does_not_starve_others() -> None:
     """Each read from a connection is bounded, and all its data still arrives in order.
 
     Otherwise a few clients that send without pause take all of the leader's time.
@@ -145,7 +145,7 @@ async def test_a_frame_of_a_few_reads_comes_in_one_go(size: int, in_one_turn: bo
     assert (recorder.events, rest.call_count == 0) == ([f"received {size}"], in_one_turn)
 
 
-async def test_an_answer_after_the_last_words_is_dropped() -> None:
+async def test_answer_after_the_final_message_is_dropped() -> None:
     """A response to a connection that was just closed is dropped, without costing other clients their responses."""
     recorder = Recorder()
     connection, other = await pair(recorder)
@@ -168,7 +168,7 @@ async def test_an_answer_after_the_last_words_is_dropped() -> None:
 
 
 @pytest.mark.parametrize("reads", [False, True])
-async def test_one_that_reads_nothing_is_disconnected(
+async def test_client_that_never_reads_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, reads: bool
 ) -> None:
     """A backlog that does not shrink ends the connection; who reads slowly is waited for."""
@@ -210,7 +210,7 @@ class BusyRecorder(Recorder):
         self.events.append("disconnected")
 
 
-def test_a_link_given_up_as_it_comes_about_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_link_closed_while_connecting_is_reported_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     """A link that is closed while it is being established is reported as lost.
 
     uvloop closes such a connection without a callback. A node that kept sending on it would fail in every iteration of
@@ -260,7 +260,7 @@ def test_a_link_leaves_a_frozen_address_of_a_name_for_the_next(
     uvloop.run(run())
 
 
-def test_who_cannot_be_reached_is_told_of() -> None:
+def test_unreachable_peer_is_reported() -> None:
     """Each attempt says why it came to nothing: for an operator a member that is down is the first thing to know."""
 
     async def run() -> type[OSError]:
@@ -285,7 +285,7 @@ def test_who_cannot_be_reached_is_told_of() -> None:
     assert uvloop.run(run()) is ConnectionRefusedError
 
 
-def test_a_client_that_goes_is_told_of_once() -> None:
+def test_disconnect_is_reported_once() -> None:
     """It is closed in its turn; what the node still wants of it meanwhile does no harm."""
 
     async def run() -> list[str]:
@@ -307,7 +307,7 @@ def test_a_client_that_goes_is_told_of_once() -> None:
     assert uvloop.run(run()) == []
 
 
-def test_many_ends_at_one_moment_leave_turns_to_the_others() -> None:
+def test_mass_disconnect_does_not_starve_other_clients() -> None:
     """Of a thousand connections whose other side is gone, a few are closed in each turn of the loop, and all in the end."""
     closed: list[int] = []
     transports = [Mock(close=partial(closed.append, number)) for number in range(1_000)]

@@ -77,7 +77,7 @@ async def opened(folder: Path, *, handshakes_max: int = 100) -> AsyncIterator[Op
         await asyncio.sleep(0)
 
 
-async def test_last_words_arrive_although_input_is_left(tmp_path: Path) -> None:
+async def test_final_message_arrives_despite_unread_input(tmp_path: Path) -> None:
     """As without TLS: who goes on sending after its frame was refused still reads why, and then the end."""
     async with opened(tmp_path) as port:
         reader, writer = await port.call(port.signer.caller("ann"))
@@ -90,7 +90,7 @@ async def test_last_words_arrive_although_input_is_left(tmp_path: Path) -> None:
     assert (await port.recorder.made).principal == "ann"
 
 
-async def test_a_family_that_the_system_does_not_speak_is_passed_over(
+async def test_unsupported_address_family_is_skipped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A name may have addresses of both; where none is left the node says why."""
@@ -121,7 +121,7 @@ async def test_a_family_that_the_system_does_not_speak_is_passed_over(
     assert opened == [(HOST, 0)]
 
 
-async def test_who_says_nothing_keeps_the_others_waiting_for_a_while_only(
+async def test_silent_handshake_delays_others_only_briefly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With every place taken by a silent caller the next one is let in when that is given up."""
@@ -137,7 +137,7 @@ async def test_who_says_nothing_keeps_the_others_waiting_for_a_while_only(
     assert "handshake" in why
 
 
-async def test_only_who_reads_nothing_is_disconnected(
+async def test_only_a_client_that_never_reads_is_disconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What lies in the buffer behind TLS goes down with each read, although what is counted before it does not."""
@@ -161,7 +161,7 @@ async def test_only_who_reads_nothing_is_disconnected(
     assert port.recorder.events == ["unread"]
 
 
-async def test_what_is_not_wanted_is_not_kept(tmp_path: Path) -> None:
+async def test_paused_connection_buffers_no_more_input(tmp_path: Path) -> None:
     """Where reading is paused the system keeps what comes, and then the caller has to."""
     async with opened(tmp_path) as port:
         port.read_size_max = limits.CLIENT_READ_SIZE_MAX
@@ -182,7 +182,7 @@ async def test_what_is_not_wanted_is_not_kept(tmp_path: Path) -> None:
     assert kept_later == kept
 
 
-async def test_who_is_hung_up_on_is_not_waited_for(
+async def test_hang_up_frees_the_descriptor_without_waiting_for_the_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its last words arrive, and its descriptor is free although it never says goodbye: others may need it."""
@@ -233,7 +233,7 @@ class Shown:
         ({"subjectAltName": (("URI", "x" * 257),)}, f"sha256:{hashlib.sha256(b'der').hexdigest()}"),
     ],
 )
-def test_a_certificate_names_its_bearer(certificate: dict[str, Any] | None, name: str) -> None:
+def test_certificate_gives_the_principal(certificate: dict[str, Any] | None, name: str) -> None:
     """By its common name, by an alternative one, and where neither fits by itself: never two bearers alike."""
     assert shown_name(Shown(certificate)) == name  # type: ignore[arg-type]
 
@@ -249,6 +249,6 @@ def test_a_certificate_names_its_bearer(certificate: dict[str, Any] | None, name
         (ConnectionRefusedError(errno.ECONNREFUSED, "Connect call failed ('::1', 1)"), "Connection refused"),
     ],
 )  # fmt: skip
-def test_what_went_wrong_is_said_in_words(error: OSError, why: str) -> None:
+def test_tls_failure_has_a_readable_reason(error: OSError, why: str) -> None:
     """Without numbers, and never as nothing: a caller that only connects and leaves stands in the log, too."""
     assert why_of(error) == why

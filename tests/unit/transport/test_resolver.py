@@ -91,7 +91,7 @@ async def test_an_unknown_name_is_an_error(
         await Resolver(server.lookup).addresses("n1")
 
 
-async def test_what_cannot_be_a_name_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_invalid_host_name_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     """The system's own lookup refuses it in another way than a name that there is not."""
     monkeypatch.setattr(resolver, "WAIT_S", 60)
 
@@ -99,7 +99,7 @@ async def test_what_cannot_be_a_name_is_an_error(monkeypatch: pytest.MonkeyPatch
         await Resolver().addresses("node..example")
 
 
-async def test_the_systems_reason_is_told_without_its_number() -> None:
+async def test_system_error_is_reported_without_its_errno() -> None:
     """People read it on the command line."""
 
     def lookup(_: str) -> list[str]:
@@ -139,7 +139,7 @@ async def test_an_answer_that_is_always_late_is_used(server: NameServer) -> None
     assert await names.addresses("n1") == ["10.0.0.1"]
 
 
-async def test_who_called_is_looked_for_where_it_called_from(server: NameServer) -> None:
+async def test_inbound_address_is_tried_while_dns_is_down(server: NameServer) -> None:
     """While the name server does not answer; in turn with the last known address, at which nobody may be any more."""
     names = Resolver(server.lookup)
     server.answers["n1"] = ["10.0.0.1"]
@@ -178,7 +178,7 @@ async def test_an_address_that_is_silent_does_not_hide_the_next(
     assert asked == ["10.0.0.1", "10.0.0.2"]
 
 
-async def test_a_system_without_threads_is_a_name_server_that_does_not_answer(
+async def test_thread_exhaustion_is_treated_like_a_dns_timeout(
     server: NameServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Any other error would end the link that asks, for good."""

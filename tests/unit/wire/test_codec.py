@@ -34,7 +34,7 @@ values = st.recursive(
 
 
 @given(values)
-def test_what_is_packed_is_unpacked(value: object) -> None:
+def test_pack_and_unpack_round_trip(value: object) -> None:
     """Tuples, text, bytes, integers, booleans, nil and maps survive."""
     assert unpack(pack(value)) == value
 
@@ -67,7 +67,7 @@ def test_a_cut_value_is_refused(value: object) -> None:
     ],
     ids=["extension", "key twice", "bad UTF-8", "list as key", "never used", "huge array"],
 )
-def test_what_the_dialect_does_not_have_is_refused(data: bytes) -> None:
+def test_types_outside_the_dialect_are_refused(data: bytes) -> None:
     """Extension types, duplicate keys, bad UTF-8, odd keys and absurd sizes are no frames."""
     with pytest.raises(BadFrame):
         unpack(data)
@@ -104,7 +104,7 @@ def test_an_array_is_split_into_the_bytes_that_it_was_made_of(items: list[object
 
 
 @pytest.mark.parametrize("data", [b"", b"\x01", b"\x92\x01", b"\x91\x01\x01", b"\x91\xc1"])
-def test_what_is_not_one_whole_array_is_not_split(data: bytes) -> None:
+def test_split_refuses_anything_but_one_complete_array(data: bytes) -> None:
     """Nothing, a number, too little, too much, and a byte that msgpack does not have."""
     with pytest.raises(BadFrame, match="array"):
         split_array(data)

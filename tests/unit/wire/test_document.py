@@ -225,7 +225,7 @@ def _row(r: Recorded) -> Answer:
 
 
 @pytest.mark.parametrize("r", [pytest.param(r, id=r.name) for r in recorded()])
-def test_what_a_server_sends_is_what_the_document_says(r: Recorded) -> None:
+def test_server_messages_match_the_document(r: Recorded) -> None:
     """Each recorded answer and event has the elements, types and ranges of its row."""
     if r.request is not None:
         names, values = _row(r).names, r.message[3:]

@@ -100,7 +100,7 @@ def served() -> Served:
     | damaged()
     | st.binary(max_size=80)
 )
-def test_a_server_answers_everything_and_lives_on(served: Served, payload: bytes) -> None:
+def test_server_answers_any_input_and_keeps_running(served: Served, payload: bytes) -> None:
     """Each request is answered once, or the connection closed with a word; the next client is served as ever."""
     connection = served.connect()
     served.ask(connection, *USUAL[Op.HELLO])

@@ -161,7 +161,7 @@ def test_a_list_by_session_names_a_session() -> None:
 
 
 @pytest.mark.parametrize("request_", [5, (), (6,), [1, 2], (99, 1), ("6", 1), (6, 1, 2), (None, 1)])
-def test_what_is_no_request_is_refused(request_: Any) -> None:
+def test_malformed_request_is_refused(request_: Any) -> None:
     """Unknown codes, other shapes and missing fields are BAD_REQUEST, and the connection lives on."""
     with pytest.raises(BadField):
         check_request(request_)
@@ -194,7 +194,7 @@ def test_membership_survives_and_names_its_cluster() -> None:
 
 
 @pytest.mark.parametrize("data", [b"\x01", b"\x91\x01", b"\x91\x95\xa1x\x01\x01\x01\xc2", b"\xc1"])
-def test_what_is_no_membership_is_refused(data: bytes) -> None:
+def test_malformed_membership_is_refused(data: bytes) -> None:
     """A damaged entry does not become a membership."""
     with pytest.raises(BadFrame):
         decode_membership(data)

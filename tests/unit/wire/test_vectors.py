@@ -130,7 +130,7 @@ def test_another_decoder_reads_the_same(vector: Vector) -> None:
 
 
 @pytest.mark.parametrize("vector", _all("answers", "events", "session"))
-def test_what_a_server_sent_is_decoded(vector: Vector) -> None:
+def test_server_frames_are_decoded(vector: Vector) -> None:
     """The codec reads what a server sent, and would send it in the same bytes."""
     said = from_json(vector["payload"])
 

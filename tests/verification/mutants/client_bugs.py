@@ -85,7 +85,7 @@ BUGS: tuple[Mutant, ...] = (
         name="an answer older than what is known makes a handle",
         breaks="a delayed response gives the client a lock that has since been detached from its session (L9)",
         edits=(Edit(f"{_ACQUIRE}._is_outdated", "count < self.session.hi", "count < 0"),),
-        directed="unit/client/core/test_client_counts.py::test_a_grant_with_a_count_below_the_largest_met_makes_no_handle",
+        directed="unit/client/core/test_client_event_counts.py::test_grant_with_a_stale_event_count_makes_no_handle",
     ),
     Mutant(
         name="seen raised by any answer",
@@ -97,7 +97,7 @@ BUGS: tuple[Mutant, ...] = (
                 "session.hi = session.seen = max(session.hi, count)",
             ),
         ),
-        directed="unit/client/core/test_client_counts.py::test_a_gap_is_listed_before_anything_is_extended",
+        directed="unit/client/core/test_client_event_counts.py::test_event_gap_triggers_a_list_before_any_extension",
     ),
     Mutant(
         name="a keep-alive that extends before it looks",
@@ -109,7 +109,7 @@ BUGS: tuple[Mutant, ...] = (
                 "        session.alive_us = max(session.alive_us, alive_us)\n        if answer[3] != session.seen:",
             ),
         ),
-        directed="unit/client/core/test_client_counts.py::test_a_gap_is_listed_before_anything_is_extended",
+        directed="unit/client/core/test_client_event_counts.py::test_event_gap_triggers_a_list_before_any_extension",
     ),
     Mutant(
         name="ENDING taken for OK",
@@ -167,7 +167,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a refused retry reported as final",
         breaks="a refused retry is reported as final while an earlier attempt can still take effect (R4)",
         edits=(Edit(f"{_ACQUIRE}._refused", "if answer[2] or ask.attempts == 1:", "if True:"),),
-        directed="unit/client/core/test_client_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",
+        directed="unit/client/core/test_client_event_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",
     ),
     Mutant(
         name="OVERLOADED reported while another attempt is open",
@@ -182,7 +182,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    if status in _RETRY:",
             ),
         ),
-        directed="sim/test_directed.py::test_what_is_not_final_is_not_reported",
+        directed="sim/test_directed.py::test_non_final_refusal_is_not_reported_to_the_caller",
     ),
     Mutant(
         name="UNKNOWN reported as not acquired",
@@ -197,7 +197,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    if status in _RETRY:",
             ),
         ),
-        directed="sim/test_directed.py::test_what_is_not_final_is_not_reported",
+        directed="sim/test_directed.py::test_non_final_refusal_is_not_reported_to_the_caller",
     ),
     Mutant(
         name="SESSION_EXPIRED reported without looking",
@@ -211,13 +211,13 @@ BUGS: tuple[Mutant, ...] = (
                 "    self._state = _State.FINDING_ORPHAN",
             ),
         ),
-        directed="unit/client/core/test_client_counts.py::test_an_acquire_whose_session_expired_looks_for_its_grant",
+        directed="unit/client/core/test_client_event_counts.py::test_an_acquire_whose_session_expired_looks_for_its_grant",
     ),
     Mutant(
         name="another key's grant released by the look",
         breaks="after its session expires, the client releases a grant from a different acquire (R9)",
         edits=(Edit(f"{_ACQUIRE}._find_orphan", "tuple(info[5:8]) == key and ", ""),),
-        directed="sim/test_directed.py::test_a_look_releases_no_grant_of_another_key",
+        directed="sim/test_directed.py::test_orphan_search_releases_no_grant_of_another_key",
     ),
     Mutant(
         name="a new acquire in a slot that is still open",

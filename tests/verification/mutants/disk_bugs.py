@@ -44,7 +44,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    pass",
             ),
         ),
-        directed="sim/test_directed.py::test_a_vote_that_a_start_has_read_is_never_forgotten",
+        directed="sim/test_directed.py::test_vote_read_at_startup_is_made_durable",
     ),
     Mutant(
         name="a torn tail kept",
@@ -86,7 +86,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    try:\n        self._disk.fdatasync(segment.name)\n    except OSError:\n        self._disk.fdatasync(segment.name)",
             ),
         ),
-        directed="unit/storage/test_store.py::test_a_failed_sync_is_lost_with_the_power",
+        directed="unit/storage/test_store.py::test_power_loss_after_a_failed_sync_keeps_acknowledged_entries",
     ),
     Mutant(
         name="an installed snapshot that is not synced",
@@ -98,7 +98,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    pass",
             ),
         ),
-        directed="unit/storage/test_snapshots.py::test_a_received_snapshot_is_durable_before_it_has_its_name",
+        directed="unit/storage/test_snapshots.py::test_received_snapshot_is_durable_before_the_rename",
     ),
     Mutant(
         name="an increment after one that failed",
@@ -110,13 +110,13 @@ BUGS: tuple[Mutant, ...] = (
                 "else meta or self._base",
             ),
         ),
-        directed="unit/replica/disk/test_saving_increments.py::test_after_an_increment_without_room_comes_a_whole_snapshot",
+        directed="unit/replica/disk/test_increment_policy.py::test_after_an_increment_without_room_comes_a_whole_snapshot",
     ),
     Mutant(
         name="an increment to a snapshot that was replaced",
         breaks="an increment is appended to a deleted file, and the node exits",
         edits=(Edit("raftlock.storage.snapshots:SnapshotFiles.begin", "got != base", "False"),),
-        directed="unit/replica/disk/test_saving_increments.py::test_the_leaders_snapshot_ends_an_increment",
+        directed="unit/replica/disk/test_increment_policy.py::test_the_leaders_snapshot_ends_an_increment",
     ),
     Mutant(
         name="an unfinished increment sent to a peer",
@@ -124,7 +124,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit("raftlock.storage.snapshots:SnapshotFiles.read", "meta.size - offset", "size"),
         ),
-        directed="unit/storage/test_snapshot_layers.py::test_nobody_sees_an_increment_under_way_and_it_leaves_nothing",
+        directed="unit/storage/test_snapshot_layers.py::test_unfinished_increment_is_invisible_and_leaves_nothing",
     ),
     Mutant(
         name="an emptied directory let in",
@@ -136,7 +136,7 @@ BUGS: tuple[Mutant, ...] = (
                 "incarnation != ''",
             ),
         ),
-        directed="unit/replica/test_handshake.py::test_who_is_let_in",
+        directed="unit/replica/test_handshake.py::test_peer_hello_is_accepted_or_refused_by_membership",
     ),
     Mutant(
         name="a snapshot that does not wait for a late member",
@@ -182,6 +182,6 @@ BUGS: tuple[Mutant, ...] = (
                 "if not self._proposer.on_trial",
             ),
         ),
-        directed="unit/replica/leader/test_slow_disk.py::test_a_stall_of_all_disks_costs_no_leader",
+        directed="unit/replica/leader/test_slow_disk.py::test_stall_of_all_disks_causes_no_leadership_transfer",
     ),
 )

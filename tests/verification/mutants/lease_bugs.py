@@ -14,7 +14,7 @@ _TIMERS_MODEL = "unit/replica/leases/test_timers.py::test_timers_agree_with_a_di
 _GROUPS_MODEL = (
     "unit/replica/leases/test_renewal_groups.py::test_leases_in_groups_agree_with_a_dict"
 )
-_TOGETHER = "unit/replica/leases/test_renewals.py::test_leases_fare_together_as_they_do_alone"
+_TOGETHER = "unit/replica/leases/test_renewals.py::test_grouped_renewals_behave_like_single_ones"
 _FAIRNESS = "unit/replica/leases/test_renewal_fairness.py"
 _READS = "raftlock.replica.leader.read_index:Reads"
 
@@ -43,7 +43,7 @@ BUGS: tuple[Mutant, ...] = (
                 "(self._asked[-1][1] if self._asked else self._fresh).append(waiting)",
             ),
         ),
-        directed="unit/replica/disk/test_small_parts.py::test_what_comes_after_a_round_began_waits_for_the_next",
+        directed="unit/replica/disk/test_rounds_and_outbox.py::test_read_after_a_round_began_waits_for_the_next_round",
     ),
     Mutant(
         name="a renewal while an Expire of its lease is in flight",
@@ -115,7 +115,7 @@ BUGS: tuple[Mutant, ...] = (
                 "token, grant.rev - 1)",
             ),
         ),
-        directed="unit/replica/leases/test_deadlines.py::test_what_is_due_is_proposed_once_with_the_rev_of_now",
+        directed="unit/replica/leases/test_deadlines.py::test_due_expiry_is_proposed_once_with_the_current_rev",
     ),
     Mutant(
         name="leases renewed together, and none re-armed",
@@ -199,7 +199,7 @@ BUGS: tuple[Mutant, ...] = (
                 "self.stamp_us = max(self.stamp_us, stamp_us)",
             ),
         ),
-        directed="unit/replica/leases/test_lease_clock.py::test_a_new_leader_goes_on_from_the_log",
+        directed="unit/replica/leases/test_lease_clock.py::test_new_leader_continues_the_lease_clock_from_the_log",
     ),
     Mutant(
         name="a lease clock that starts again at zero",
@@ -226,7 +226,7 @@ BUGS: tuple[Mutant, ...] = (
         ),
         directed=(
             "unit/replica/leases/test_deadlines.py::"
-            "test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_the_offer"
+            "test_offer_expire_racing_its_first_renewal_leaves_no_offer_deadline"
         ),
     ),
     Mutant(
@@ -352,7 +352,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    rev = 0",
             ),
         ),
-        directed="sim/test_directed.py::test_a_leader_that_hears_nobody_refuses_nobody",
+        directed="sim/test_directed.py::test_isolated_leader_gives_no_definite_refusal",
     ),
     Mutant(
         name="a session refused by a leader of an older term",
@@ -367,7 +367,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    self._touch(",
             ),
         ),
-        directed="sim/test_directed.py::test_a_leader_that_hears_nobody_refuses_nobody",
+        directed="sim/test_directed.py::test_isolated_leader_gives_no_definite_refusal",
     ),
     Mutant(
         name="leases that end 50 ms early",
@@ -392,7 +392,7 @@ BUGS: tuple[Mutant, ...] = (
             ),
         ),
         directed="unit/replica/leases/test_replica_leases.py"
-        "::test_a_renewal_that_waits_for_its_turn_comes_before_what_came_due_after_it",
+        "::test_queued_renewal_precedes_later_expiries",
     ),
     Mutant(
         name="nothing is ever expired",
@@ -415,7 +415,7 @@ BUGS: tuple[Mutant, ...] = (
         name="leases of hours that a new leader forgets",
         breaks="a new leader never arms distant deadlines, so those leases never end (L5, guarantee 7)",
         edits=(Edit(f"{_INHERITED}._arm_locks", "earliest_us - AHEAD_US", "NEVER_US"),),
-        directed="unit/replica/leases/test_found_leases.py::test_a_lease_that_ends_much_later_is_armed_in_time",
+        directed="unit/replica/leases/test_inherited_leases.py::test_a_lease_that_ends_much_later_is_armed_in_time",
     ),
     Mutant(
         name="a new leader that arms no sessions",
@@ -450,19 +450,19 @@ BUGS: tuple[Mutant, ...] = (
         name="timeouts stay in flight for ever",
         breaks="when many waits time out together, the last ones are seconds late (R5)",
         edits=(Edit(f"{_DUE}.applied", "timeouts_in_flight -= 1", "timeouts_in_flight -= 0"),),
-        directed="unit/replica/test_replica_bounds.py::test_nor_does_it_when_very_many_waits_end",
+        directed="unit/replica/test_replica_bounds.py::test_leader_does_not_outrun_followers_in_a_mass_wait_timeout",
     ),
     Mutant(
         name="a renewed lease ends at its page's old place in the schedule",
         breaks="in a mass expiry it ends before leases that were due earlier (guarantee 4)",
         edits=(Edit(f"{_TIMERS}.iter_due", "page.deadlines, end_us", "page.deadlines, now_us"),),
-        directed="unit/replica/leases/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",
+        directed="unit/replica/leases/test_timers.py::test_overdue_timers_come_in_deadline_order",
     ),
     Mutant(
         name="a slot's next wait keeps the timer of the last",
         breaks="the leader looks for a cycle from the slot's last wait, and misses a deadlock (P6)",
         edits=(Edit(f"{_TIMERS}.arm", "= item, deadline_us", "= previous or item, deadline_us"),),
-        directed="sim/test_directed.py::test_a_slots_next_wait_is_the_one_that_is_suspected",
+        directed="sim/test_directed.py::test_deadlock_search_uses_the_latest_wait_of_a_slot",
     ),
     Mutant(
         name="a page that counts as sorted after a renewal",
@@ -509,7 +509,7 @@ BUGS: tuple[Mutant, ...] = (
                 "_undecided(request, Status.NO_QUORUM)",
             ),
         ),
-        directed="unit/replica/test_replica_clients.py::test_what_was_appended_is_unknown_and_the_rest_was_not_taken",
+        directed="unit/replica/test_replica_clients.py::test_on_step_down_appended_requests_are_unknown_and_the_rest_refused",
     ),
     Mutant(
         name="a lost leader turned into OVERLOADED",
@@ -535,7 +535,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_REPLICA}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
         ),
-        directed="unit/replica/test_ticks.py::test_what_became_due_during_a_write_goes_with_the_next_entry",
+        directed="unit/replica/test_ticks.py::test_expiries_due_during_a_write_join_the_next_entry",
     ),
     Mutant(
         name="no tick after the last turn",
@@ -547,6 +547,6 @@ BUGS: tuple[Mutant, ...] = (
                 "wake_us",
             ),
         ),
-        directed="unit/replica/test_ticks.py::test_a_tick_follows_a_turn_that_was_none_and_then_the_node_sleeps",
+        directed="unit/replica/test_ticks.py::test_node_ticks_once_after_activity_and_then_sleeps",
     ),
 )

@@ -95,6 +95,6 @@ BUGS: tuple[Mutant, ...] = (
                 "if False:",
             ),
         ),
-        directed="unit/replica/test_handshake.py::test_who_was_removed_is_told_so_once_that_is_committed",
+        directed="unit/replica/test_handshake.py::test_removed_node_is_told_once_the_removal_is_committed",
     ),
 )

@@ -62,7 +62,7 @@ BUGS: tuple[Mutant, ...] = (
                 "state.role is Role.CANDIDATE",
             ),
         ),
-        directed="paper/test_figure_2.py::test_an_answer_to_an_earlier_campaign_does_not_count",
+        directed="paper/test_figure_2.py::test_vote_from_an_earlier_election_is_ignored",
     ),
     Mutant(
         name="votes for anybody",
@@ -90,7 +90,7 @@ BUGS: tuple[Mutant, ...] = (
                 "up_to_date and state.role is Role.FOLLOWER",
             ),
         ),
-        directed="paper/test_figure_2.py::test_a_vote_goes_to_the_first_who_asks",
+        directed="paper/test_figure_2.py::test_vote_is_granted_to_the_first_candidate",
     ),
     Mutant(
         name="an older term's entry committed by counting",
@@ -153,7 +153,7 @@ BUGS: tuple[Mutant, ...] = (
                 "pass",
             ),
         ),
-        directed="paper/test_figure_2.py::test_an_entry_is_durable_by_the_write_that_placed_it_last",
+        directed="paper/test_figure_2.py::test_entry_is_durable_only_after_its_latest_write",
     ),
     Mutant(
         name="success for a gap",
@@ -189,7 +189,7 @@ BUGS: tuple[Mutant, ...] = (
                 "if state.role is not Role.FOLLOWER:",
             ),
         ),
-        directed="sim/test_directed.py::test_a_follower_takes_over_the_term_of_who_leads_it",
+        directed="sim/test_directed.py::test_follower_adopts_the_term_of_its_leader",
     ),
     Mutant(
         name="a chunk for the answer to each copy of the one before",
@@ -201,7 +201,7 @@ BUGS: tuple[Mutant, ...] = (
                 "else:",
             ),
         ),
-        directed="paper/test_figure_13.py::test_a_chunk_that_was_sent_twice_is_followed_by_one",
+        directed="paper/test_figure_13.py::test_duplicated_chunk_triggers_only_one_next_chunk",
     ),
     Mutant(
         name="a chunk of each new snapshot, while one is stored",
@@ -292,7 +292,7 @@ BUGS: tuple[Mutant, ...] = (
                 "self.heard[1]",
             ),
         ),
-        directed="unit/raft/test_returning.py::test_a_new_leader_is_not_told_the_round_of_the_last_one",
+        directed="unit/raft/test_rejoining.py::test_a_new_leader_is_not_told_the_round_of_the_last_one",
     ),
     Mutant(
         name="a read without a quorum round",

@@ -4,7 +4,7 @@ from tests.verification.mutants.planting import Edit, Mutant
 
 _REFUSALS = "unit/replica/test_shard_refusals.py::"
 _RULE = "unit/server/shards/test_set_rule.py::"
-_STALE = "unit/server/shards/test_confirming.py::test_no_replaced_cluster_is_confirmed_whoever_restarts_and_whoever_is_heard"
+_STALE = "unit/server/shards/test_confirming.py::test_replaced_cluster_is_never_confirmed_under_any_schedule"
 _MIXES = f"{_RULE}test_every_mix_of_recovered_and_empty_clusters_waits_for_its_predecessors"
 _UNCONFIRMED = (
     f"{_REFUSALS}test_an_unconfirmed_shard_grants_and_prolongs_nothing_until_it_is_confirmed"

@@ -15,7 +15,7 @@ BUGS: tuple[Mutant, ...] = (
         name="an Expire that ignores the rev",
         breaks="an Expire ends a lease that was changed or renewed after it was proposed (L2)",
         edits=(Edit(f"{_LEASES}:expire_lock", " and grant.rev == request.rev", ""),),
-        directed="unit/locks/commands/test_table_leases.py::test_an_expire_that_met_a_change_does_nothing",
+        directed="unit/locks/commands/test_table_leases.py::test_expire_with_a_stale_rev_does_nothing",
     ),
     Mutant(
         name="an Expire that ignores the token",
@@ -35,7 +35,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a forced release that hits the next holder",
         breaks="a force-release matches by resource instead of token, and ends the next holder's grant",
         edits=(Edit(f"{_LEASES}:force_release", " or grant.token != request.token", ""),),
-        directed="unit/locks/commands/test_table_force.py::test_a_token_that_is_over_is_not_held",
+        directed="unit/locks/commands/test_table_force.py::test_force_release_of_a_stale_token_is_not_held",
     ),
     Mutant(
         name="a change of ttl without rev",
@@ -71,7 +71,7 @@ BUGS: tuple[Mutant, ...] = (
                 "GrantState.HELD if of.detached else of.state",
             ),
         ),
-        directed="unit/locks/test_reads.py::test_a_list_by_session_shows_locks_offers_what_was_cut_out_and_waiters",
+        directed="unit/locks/test_reads.py::test_list_by_session_shows_locks_offers_detached_locks_and_waiters",
     ),
     Mutant(
         name="a list that hides a cut lock",
@@ -79,7 +79,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit("raftlock.locks.listing:_session_page", " or session.detached.get(token)", ""),
         ),
-        directed="unit/locks/test_reads.py::test_a_list_by_session_shows_locks_offers_what_was_cut_out_and_waiters",
+        directed="unit/locks/test_reads.py::test_list_by_session_shows_locks_offers_detached_locks_and_waiters",
     ),
     Mutant(
         name="a cut lock without an end",
@@ -114,7 +114,7 @@ BUGS: tuple[Mutant, ...] = (
                 "cancelled and state.sessions.record(",
             ),
         ),
-        directed="unit/locks/commands/test_table_cancel.py::test_a_cancel_that_overtakes_its_acquire_is_what_the_acquire_gets",
+        directed="unit/locks/commands/test_table_cancel.py::test_acquire_overtaken_by_its_cancel_is_cancelled",
     ),
     Mutant(
         name="a cancel beyond slots_max that leaves the slot open",
@@ -170,7 +170,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_ACQUIRE}:acquire", "granting.clear_ended(state, claims, applied)", "pass"),
         ),
-        directed="unit/locks/commands/test_table_acquire.py::test_an_acquire_takes_over_what_an_ended_session_held",
+        directed="unit/locks/commands/test_table_acquire.py::test_acquire_takes_over_the_lock_of_an_ended_session",
     ),
     Mutant(
         name="the newest waiter served first",
@@ -231,7 +231,7 @@ BUGS: tuple[Mutant, ...] = (
         name="an acquire that overtakes the queue",
         breaks="a new acquire jumps the queue while dead waiters are being removed (guarantee 5)",
         edits=(Edit(f"{_GRANTING}:can_grant", "resource in state.queues.by_resource or ", ""),),
-        directed="unit/locks/commands/test_table_sweeps.py::test_a_resource_that_is_handing_on_is_held_to_who_does_not_wait",
+        directed="unit/locks/commands/test_table_sweeps.py::test_resource_in_handover_is_held_for_non_waiting_acquires",
     ),
     Mutant(
         name="a Sweep that skips a lock",
@@ -251,7 +251,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a snapshot with a bucket of a later index",
         breaks="a snapshot includes changes to a resource made after its index",
         edits=(Edit(f"{_WRITER}:SnapshotStream.before_resource", "resource not in kept", "False"),),
-        directed="unit/locks/snapshot/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
+        directed="unit/locks/snapshot/test_snapshot.py::test_snapshot_is_consistent_under_any_interleaving_with_commands",
     ),
     Mutant(
         name="a snapshot that skips an emptied bucket",
@@ -271,7 +271,7 @@ BUGS: tuple[Mutant, ...] = (
                 "session is None",
             ),
         ),
-        directed="unit/locks/snapshot/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
+        directed="unit/locks/snapshot/test_snapshot.py::test_snapshot_is_consistent_under_any_interleaving_with_commands",
     ),
     Mutant(
         name="a session's new outcomes lost at a snapshot's end",
@@ -301,7 +301,7 @@ BUGS: tuple[Mutant, ...] = (
         name="an increment without a changed lock",
         breaks="after a restart, a changed lock reverts to the previous snapshot",
         edits=(Edit(f"{_CHANGES}.before_resource", "recent[resource] = ", "_ = "),),
-        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_snapshot_plus_increments_equals_the_state",
     ),
     Mutant(
         name="a saved lock taken for a short-lived one",
@@ -325,7 +325,7 @@ BUGS: tuple[Mutant, ...] = (
                 "if _session is None:\n        self.sessions[",
             ),
         ),
-        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_snapshot_plus_increments_equals_the_state",
     ),
     Mutant(
         name="an increment without a new session",
@@ -337,7 +337,7 @@ BUGS: tuple[Mutant, ...] = (
                 "if _session is not None:\n        self.sessions[",
             ),
         ),
-        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_snapshot_plus_increments_equals_the_state",
     ),
     Mutant(
         name="an increment whose releases are not loaded",
@@ -361,7 +361,7 @@ BUGS: tuple[Mutant, ...] = (
                 "",
             ),
         ),
-        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_snapshot_plus_increments_equals_the_state",
     ),
     Mutant(
         name="an increment without a mass expiry",
@@ -394,7 +394,7 @@ BUGS: tuple[Mutant, ...] = (
             Edit(f"{_GRANTS}.get", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_GRANTS}.stored", "crc32(name.encode())", "hash(name)"),
         ),
-        directed="sim/test_directed.py::test_a_bucket_is_that_of_the_bytes",
+        directed="sim/test_directed.py::test_bucket_is_the_crc32_of_the_name",
     ),
     Mutant(
         name="a command of an unknown version skipped",
@@ -406,6 +406,6 @@ BUGS: tuple[Mutant, ...] = (
                 "if handler is None:\n                continue\n            if handler is None:",
             ),
         ),
-        directed="unit/locks/commands/test_table_life.py::test_an_unknown_command_stops_the_node",
+        directed="unit/locks/commands/test_table_lifecycle.py::test_an_unknown_command_stops_the_node",
     ),
 )

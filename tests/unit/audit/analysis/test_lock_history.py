@@ -104,7 +104,7 @@ def rows_through_the_recorder(entry: Entry, table: LockTable, groups: Any) -> li
 
 
 @given(seed=st.integers(0, 1 << 32), length=st.integers(1, 150))
-def test_the_story_is_what_a_twin_saw(seed: int, length: int) -> None:
+def test_history_matches_the_reference_model(seed: int, length: int) -> None:
     """The audit history of three locks matches a reference model: holders, times, TTLs, waiters, and why each ended.
 
     In particular each wait ends for the right reason, and a grant is listed after the release that allowed it.
@@ -141,7 +141,7 @@ def _row(operation: str, second: int, **fields: Any) -> dict[str, Any]:
     return {"operation": operation, "status": "OK", "time": time, "resource": "r", **fields}
 
 
-def test_a_story_that_begins_in_the_middle_says_so() -> None:
+def test_partial_history_is_marked() -> None:
     """The end of a grant whose beginning is not there has no beginning, and keeps its owner."""
     expire = _row("expire", 1, token=7, owner="o", session=1, reason="its time passed")
 
@@ -157,7 +157,7 @@ def _refused(second: int, token: int, owner: str) -> dict[str, Any]:
     return _row("acquire", second, status="HELD", held_by=owner, held_by_token=token)
 
 
-def test_who_is_refused_says_who_holds_it() -> None:
+def test_refusal_names_the_holder() -> None:
     """Where the grant is older than the first record, and nothing ends it, it is told with those it kept out."""
     [episode] = LockHistory().episodes([_refused(1, 7, "ann"), _refused(2, 7, "ann")])
 
@@ -208,14 +208,14 @@ def test_a_forced_end_says_who_when_and_why() -> None:
     )  # fmt: skip
 
 
-def test_a_grant_over_another_tells_of_missing_records() -> None:
+def test_overlapping_grant_reveals_missing_records() -> None:
     """A grant that begins while another is held: the end of that one is unknown, and it is not made up."""
     rows = [_row("acquire", s, token=s, owner="o", session=1, slot=0, n=s) for s in (1, 2)]
 
     assert [episode.end for episode in LockHistory().episodes(rows)] == ["unknown", ""]
 
 
-def test_renewals_that_a_leader_counted_are_told() -> None:
+def test_history_shows_renewal_counts() -> None:
     """Those of a hold's change and of its end add up; a count of another token is not this hold's."""
     base = {"resource": "r", "status": "OK", "time": "2026-11-25T09:46:40.000000Z", "token": 5}
     rows: list[dict[str, Any]] = [

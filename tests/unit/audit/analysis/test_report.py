@@ -33,7 +33,7 @@ def rows(seed: int) -> list[dict[str, Any]]:
 
 
 @given(seed=st.integers(0, 30))
-def test_it_agrees_with_the_stories(seed: int) -> None:
+def test_tally_matches_the_lock_histories(seed: int) -> None:
     """For each lock: grants, queued acquires, expiries and the time held are those that its story tells."""
     tally = Tally()
     tally.add(rows(seed))
@@ -69,7 +69,7 @@ def test_a_timeline_keeps_every_count_in_few_bins(seconds: list[int]) -> None:
         assert found["x"] == sum(low <= one < low + timeline.width_s for one in seconds)
 
 
-def test_names_beyond_the_bound_are_forgotten_and_it_is_said() -> None:
+def test_names_beyond_the_bound_are_dropped_and_reported() -> None:
     """A busy name outlives a thousand that come once, the table stays small, and `cut` says that it was cut."""
     names: BoundedTable[LockUsage] = BoundedTable(LockUsage, lambda use: use.weight, size_max=10)
     for number in range(1_000):
@@ -95,7 +95,7 @@ def test_the_page_stands_alone_and_shows_names_as_text() -> None:
     assert "The records 3 to 4 are missing" in text
 
 
-def test_text_and_values_have_the_same_locks() -> None:
+def test_text_and_json_list_the_same_locks() -> None:
     """The table names what the JSON does, in the same order; no records is one line."""
     tally = Tally()
     tally.add(rows(5))
@@ -108,7 +108,7 @@ def test_text_and_values_have_the_same_locks() -> None:
     assert "no records" in page(Tally(), source="here", top=3)
 
 
-def test_a_lock_that_nobody_gives_back_is_the_longest_hold() -> None:
+def test_unreleased_lock_is_the_longest_hold() -> None:
     """What is not over counts up to the last record, also who waits for it; among durations that ended it is none."""
     day = "2026-11-25T"
     grant = {

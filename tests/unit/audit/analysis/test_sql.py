@@ -92,7 +92,7 @@ def test_times_within_an_hour_are_exact(places: tuple[str, Path]) -> None:
     assert [found[0]["n"] for found in counted] == list(map(len, rows))
 
 
-def test_what_is_shipped_meanwhile_is_not_missing(
+def test_records_shipped_during_a_query_are_not_missed(
     places: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The store is listed once: what comes after that is still told by the node."""
@@ -140,7 +140,7 @@ def test_each_source_alone(places: tuple[str, Path]) -> None:
 @pytest.mark.parametrize(
     ("form", "says"), [("csv", "a,b\n1,\n"), ("table", "a  b\n1\n"), ("jsonl", '{"a": 1, "b": null}\n')]
 )  # fmt: skip
-def test_forms(places: tuple[str, Path], form: str, says: str) -> None:
+def test_output_formats(places: tuple[str, Path], form: str, says: str) -> None:
     """What a row looks like."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
 
@@ -160,7 +160,7 @@ def test_json_has_every_column_and_no_infinity(places: tuple[str, Path]) -> None
     assert row == {"n": 1, "n_1": 2, "n_1_1": 3, "half": 0.5, "ratio": "inf"}
 
 
-def test_no_statement_is_a_wrong_value(places: tuple[str, Path]) -> None:
+def test_empty_statement_is_a_usage_error(places: tuple[str, Path]) -> None:
     """An empty one, or a comment alone."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
 
@@ -171,7 +171,7 @@ def test_no_statement_is_a_wrong_value(places: tuple[str, Path]) -> None:
     ] * 2
 
 
-def test_a_wrong_statement_is_said(places: tuple[str, Path]) -> None:
+def test_invalid_statement_is_reported(places: tuple[str, Path]) -> None:
     """DuckDB's own words, and exit code 1."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
 
@@ -180,7 +180,7 @@ def test_a_wrong_statement_is_said(places: tuple[str, Path]) -> None:
     assert (result.exit_code, '"nope" not found' in result.stderr) == (1, True)
 
 
-def test_an_object_that_is_none_is_named(places: tuple[str, Path], tmp_path: Path) -> None:
+def test_invalid_object_is_reported(places: tuple[str, Path], tmp_path: Path) -> None:
     """A damaged object ends the statement with its name."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
     broken = sorted((tmp_path / "store" / "records").rglob("*.parquet"))[2]
@@ -195,7 +195,7 @@ def test_an_object_that_is_none_is_named(places: tuple[str, Path], tmp_path: Pat
 @pytest.mark.parametrize(
     ("kind", "code"), [(StoreUnavailable, 69), (StoreRefused, 1), (FileNotFoundError, 1)]
 )
-def test_a_store_that_fails_under_a_statement_is_said(
+def test_store_failure_during_a_statement_is_reported(
     places: tuple[str, Path], monkeypatch: pytest.MonkeyPatch, kind: type[Exception], code: int
 ) -> None:
     """In its own words and with its own exit code, though the engine passes on only a text. No read is left over."""
@@ -277,7 +277,7 @@ main(sys.argv[1:])
     [("select * from records limit 1", 0), ("select nothing from records", 1)],
 )
 @pytest.mark.slow
-def test_the_process_ends_well_with_reads_under_way(
+def test_process_exits_cleanly_with_reads_in_flight(
     places: tuple[str, Path], statement: str, code: int
 ) -> None:
     """An engine with enough rows leaves reads behind, in threads that must not meet the end of the interpreter."""
@@ -308,7 +308,7 @@ main(sys.argv[1:])
 
 @pytest.mark.parametrize("to", ["the process", "a reading thread"])
 @pytest.mark.slow
-def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path], to: str) -> None:
+def test_ctrl_c_interrupts_sql_on_a_hung_store(places: tuple[str, Path], to: str) -> None:
     """Whichever thread the system gives the signal to. What was written beside the engine is removed."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
     url, data = places
@@ -367,7 +367,7 @@ def test_other_threads_run_while_a_scan_begins(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_nobody_leaves_while_a_read_is_under_way(places: tuple[str, Path], tmp_path: Path) -> None:
+def test_leave_waits_for_reads_in_flight(places: tuple[str, Path], tmp_path: Path) -> None:
     """`leave` comes back when the last read has; what begins after it fails at once."""
     began, goes_on = threading.Event(), threading.Event()
 
@@ -405,7 +405,9 @@ def test_a_store_that_fails_is_not_waited_for(places: tuple[str, Path], tmp_path
     assert readers.drain(raised.value, limit_s=30)
 
 
-def test_other_readers_take_the_objects(places: tuple[str, Path], tmp_path: Path) -> None:
+def test_other_parquet_readers_can_read_the_objects(
+    places: tuple[str, Path], tmp_path: Path
+) -> None:
     """polars and DuckDB read the shipped files themselves, with day and hour as columns, and agree."""
     polars = pytest.importorskip("polars", reason="polars is not installed")
     duckdb = pytest.importorskip("duckdb", reason="duckdb is not installed")

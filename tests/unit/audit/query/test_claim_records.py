@@ -82,7 +82,7 @@ def test_holders_of_a_shared_name_overlap_in_its_history(story, skipped):
     assert told == [("o2", "expired", True, None), ("o1", "released", True, {"v": "1"})]
 
 
-def test_the_history_tells_a_deadlock_in_words(story):
+def test_history_describes_a_deadlock(story):
     story.claim(1, READ)
     story.claim(1, ("r", 1, 1), GPUS, slot=1, wait_ms=9_000, holding=(("r", 1_001),))
     story.do(Op.END_DEADLOCK, ((1, 1, 1, "r", 1_001),))

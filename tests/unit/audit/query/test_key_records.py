@@ -66,7 +66,7 @@ def test_an_expiry_has_its_keys_and_the_renewals_of_its_lease(log):
     ]
 
 
-def test_the_history_of_a_mutex_tells_who_waited_behind_whom(log):
+def test_mutex_history_shows_the_queue_order(log):
     rows = rows_of_all(
         log,
         *(r.GrantLease(7, lease, 5_000) for lease in (1, 2, 3)),

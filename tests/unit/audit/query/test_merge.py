@@ -73,7 +73,7 @@ def asked(
     return list(rows(question, cost, archive=archive, nodes=[*map(Disk, nodes)])), cost
 
 
-def test_a_node_tells_of_the_segment_under_way(everything: list[dict[str, Any]]) -> None:
+def test_node_returns_records_of_the_open_segment(everything: list[dict[str, Any]]) -> None:
     """The last row is of the last entry that anything is told of, far behind the last finished segment."""
     told = [row["index"] for row in everything]
 
@@ -81,7 +81,7 @@ def test_a_node_tells_of_the_segment_under_way(everything: list[dict[str, Any]])
     assert told[-1] > int(FILES[-1][0][27:47])
 
 
-def test_what_was_shipped_and_a_node_are_one(
+def test_shipped_and_node_records_are_merged(
     whole: Directory, everything: list[dict[str, Any]], tmp_path: Path
 ) -> None:
     """The store ends in the middle, and the node goes on: each row once, in order, whoever told it."""
@@ -116,7 +116,7 @@ def going(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Going]:
 
 @settings(max_examples=examples(30))
 @given(begins=st.sampled_from((0, 7)), which=st.sets(st.integers(0, len(FILES) - 8)))
-def test_what_goes_away_meanwhile_is_no_empty_answer(
+def test_objects_deleted_during_a_query_are_filled_or_reported(
     whole: Directory,
     everything: list[dict[str, Any]],
     going: dict[int, Going],
@@ -139,7 +139,7 @@ def test_what_goes_away_meanwhile_is_no_empty_answer(
 
 
 @pytest.mark.parametrize("others", [0, 1, 2])
-def test_a_damaged_segment_is_told_by_who_has_it_whole(
+def test_damaged_segment_is_read_from_another_node(
     whole: Directory, everything: list[dict[str, Any]], tmp_path: Path, others: int
 ) -> None:
     """One byte in the middle of a segment; the next node may have damage too, elsewhere. Alone it is an error."""
@@ -161,7 +161,7 @@ def test_a_damaged_segment_is_told_by_who_has_it_whole(
     assert (found, cost.missing) == (everything, [])
 
 
-def test_a_damaged_segment_is_asked_for_in_part(whole: Directory, tmp_path: Path) -> None:
+def test_damaged_segment_is_fetched_partially(whole: Directory, tmp_path: Path) -> None:
     """What is wanted ends in the middle of it: the next node tells that much, and nobody looks for the rest."""
     damaged = running(tmp_path / "audit")
     first, last, name = damaged.segments()[0]
@@ -176,7 +176,7 @@ def test_a_damaged_segment_is_asked_for_in_part(whole: Directory, tmp_path: Path
 
 @settings(max_examples=examples(30))
 @given(seed=st.integers(0, 1 << 20), question=st.data())
-def test_holes_are_filled_by_whoever_can(
+def test_gaps_are_filled_from_any_source(
     whole: Directory,
     everything: list[dict[str, Any]],
     tmp_path_factory: pytest.TempPathFactory,
@@ -208,7 +208,7 @@ def test_holes_are_filled_by_whoever_can(
     assert gone == set(range(min(known, default=1), max(known, default=0) + 1)) - known
 
 
-def test_times_leave_segments_unread(whole: Directory, everything: list[dict[str, Any]]) -> None:
+def test_time_filter_skips_segments(whole: Directory, everything: list[dict[str, Any]]) -> None:
     """Segments of other hours are passed over by their headers, and are not called missing."""
     since, until = START + timedelta(hours=20), START + timedelta(hours=21)
 
@@ -218,7 +218,7 @@ def test_times_leave_segments_unread(whole: Directory, everything: list[dict[str
     assert (cost.missing, cost.records < 60) == ([], True)
 
 
-def test_objects_that_overlap_in_part_tell_each_index_once() -> None:
+def test_overlapping_objects_yield_each_index_once() -> None:
     """Where a second object begins inside the first, its rows count from behind the first one's end."""
     objects = [
         Shipped(first, last, "0" * 64, "2026-11-25", 9, f"{first}", 1)

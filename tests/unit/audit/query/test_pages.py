@@ -88,7 +88,7 @@ def as_wire(found: list[Row]) -> list[Row]:
 
 @settings(max_examples=examples(40))
 @given(question=QUESTIONS, of=bounds())
-def test_wherever_pages_end_the_records_are_the_same(
+def test_records_do_not_depend_on_page_boundaries(
     whole: Directory, last_index: int, question: RowFilter, of: Bounds
 ) -> None:
     """All rows that the disk tells, once and in order; the spans are all of its indexes, each once."""
@@ -132,7 +132,7 @@ def test_a_page_in_the_middle_reads_little(tmp_path: Path) -> None:
     assert sum(read) < total / 3
 
 
-def test_the_block_that_is_not_full_is_told(tmp_path: Path) -> None:
+def test_partial_block_is_returned(tmp_path: Path) -> None:
     """Where nothing fills a block, everything is in it."""
     page = PageReader(one_segment(tmp_path / "audit", block_size=1 << 30)).read(
         RowFilter(), Place(1), Bounds(records=1 << 30, size=1 << 30)
@@ -141,7 +141,7 @@ def test_the_block_that_is_not_full_is_told(tmp_path: Path) -> None:
     assert (page.complete, page.spans) == (True, [(1, len(records()))])
 
 
-def test_what_grows_is_there_in_the_next_page(tmp_path: Path) -> None:
+def test_new_records_appear_in_the_next_page(tmp_path: Path) -> None:
     """The same place asked again has what came since; a segment that was finished meanwhile goes on under its name."""
     files = dict(FILES)
     name, data = FILES[0]
@@ -172,7 +172,7 @@ def test_a_damaged_segment_is_named(tmp_path: Path) -> None:
     assert reader.read(RowFilter(), Place(1), Bounds(files=1)).rows
 
 
-def test_clients_that_take_turns_get_their_own_rows(whole: Directory) -> None:
+def test_interleaved_clients_get_their_own_rows(whole: Directory) -> None:
     """The reader keeps the rest of an entry for the next page, which may be another client's."""
     questions = (RowFilter(), RowFilter(operation="acquire"), RowFilter())
     reader, rng = PageReader(whole), random.Random(1)

@@ -7,7 +7,7 @@ import pytest
 from raftlock.audit.query.prefetch import Prefetch
 
 
-def test_results_are_those_of_their_items() -> None:
+def test_results_match_their_items() -> None:
     """In order, also when some are passed over."""
     ahead = Prefetch(lambda item: item * 10, range(20), width=3)
 
@@ -15,7 +15,7 @@ def test_results_are_those_of_their_items() -> None:
     ahead.close()
 
 
-def test_so_many_are_under_way_at_one_time() -> None:
+def test_concurrency_is_bounded() -> None:
     """Each waits until three are: one after the other they would wait for ever. A fourth never joins them."""
     together = threading.Barrier(3)
     counting, under_way, most = threading.Lock(), 0, 0
@@ -37,7 +37,7 @@ def test_so_many_are_under_way_at_one_time() -> None:
     assert (found, most) == (list(range(9)), 3)
 
 
-def test_nothing_begins_before_the_first_is_taken() -> None:
+def test_nothing_starts_before_the_first_result_is_requested() -> None:
     """Who only wants the items pays nothing. Then so many are begun, and no more until the next is taken."""
     begun = threading.Semaphore(0)
     ahead = Prefetch(lambda _: begun.release(), range(100), width=2)

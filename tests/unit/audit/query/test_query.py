@@ -66,7 +66,7 @@ questions = st.builds(
 
 
 @given(question=questions)
-def test_it_gives_what_fits_and_nothing_else(
+def test_query_returns_exactly_the_matching_records(
     tier: MemoryTier, everything: list[dict[str, Any]], question: RowFilter
 ) -> None:
     """Whatever is asked: the same rows, in the log's order, as one who reads all and keeps what fits."""
@@ -75,7 +75,7 @@ def test_it_gives_what_fits_and_nothing_else(
     assert found == [row for row in everything if fits(row, question)]
 
 
-def test_times_leave_objects_unopened(tier: MemoryTier) -> None:
+def test_time_filter_skips_objects(tier: MemoryTier) -> None:
     """Objects of other hours are not opened, and nothing of them is read."""
     cost = Cost()
     since = START + timedelta(hours=24)
@@ -86,7 +86,7 @@ def test_times_leave_objects_unopened(tier: MemoryTier) -> None:
     assert cost.read_size < sum(one.size for one in shipped(tier.list(RECORDS))) / 10
 
 
-def test_statistics_leave_groups_unread(tier: MemoryTier) -> None:
+def test_statistics_skip_row_groups(tier: MemoryTier) -> None:
     """A name that lies outside every group's is answered from the footers: two requests an object at most."""
     cost = Cost()
 
@@ -104,7 +104,7 @@ def test_a_small_object_is_one_request(tier: MemoryTier) -> None:
     assert (len(rows) > 0, cost.requests) == (True, cost.objects_opened)
 
 
-def test_no_more_is_read_than_there_is(tier: MemoryTier) -> None:
+def test_bytes_read_do_not_exceed_the_reported_total_size(tier: MemoryTier) -> None:
     """Who takes one record and goes has looked at the next objects too: their sizes count as what was read of them does."""
     cost = Cost()
     rows = answer(tier, RowFilter(), cost)
@@ -115,7 +115,7 @@ def test_no_more_is_read_than_there_is(tier: MemoryTier) -> None:
     assert 0 < cost.read_size <= cost.size
 
 
-def test_objects_are_looked_at_side_by_side(tmp_path: Path) -> None:
+def test_objects_are_read_concurrently(tmp_path: Path) -> None:
     """The first answer of the store comes only when it was asked for as many objects as are looked at at one time."""
 
     class Together(MemoryTier):
@@ -137,7 +137,9 @@ def test_objects_are_looked_at_side_by_side(tmp_path: Path) -> None:
     assert (list(answer(tier, RowFilter(owner="o1"), Cost())), len(alone) > 0) == (alone, True)
 
 
-def test_a_seam_is_told_once(tmp_path: Path, everything: list[dict[str, Any]]) -> None:
+def test_duplicate_object_yields_each_record_once(
+    tmp_path: Path, everything: list[dict[str, Any]]
+) -> None:
     """Where an object is there twice, under two names, no record comes twice."""
     tier = MemoryTier()
     Shipper(node(tmp_path), tier).run_once()
@@ -147,7 +149,7 @@ def test_a_seam_is_told_once(tmp_path: Path, everything: list[dict[str, Any]]) -
     assert list(answer(tier, RowFilter(), Cost())) == everything
 
 
-def test_an_object_that_is_none_is_named(tmp_path: Path) -> None:
+def test_invalid_object_is_reported(tmp_path: Path) -> None:
     """A damaged object ends the answer with its name: a result that looks whole and is not would be worse."""
     tier = MemoryTier()
     Shipper(node(tmp_path), tier).run_once()
@@ -172,7 +174,7 @@ main(sys.argv[1:])
 """
 
 
-def test_ctrl_c_ends_a_query_of_a_store_that_says_nothing(tmp_path: Path) -> None:
+def test_ctrl_c_interrupts_a_query_of_a_hung_store(tmp_path: Path) -> None:
     """The first object is told, and the next ones are asked for by threads that wait for ever."""
     store = FileStore(tmp_path / "store")
     Shipper(node(tmp_path / "node"), store).run_once()

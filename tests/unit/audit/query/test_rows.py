@@ -47,7 +47,7 @@ def acquire(log: Log, session: int, n: int, *, wait_ms: int = 0) -> list[dict[st
     return did(log, Op.ACQUIRE, session, 0, n, "r", f"o{session}", 5_000, wait_ms, None)
 
 
-def test_every_operation_has_a_name_to_ask_for() -> None:
+def test_every_operation_has_a_filter_name() -> None:
     """What commands are called, what they cause, and the counts; timers that did nothing are on a disk alone."""
     assert OPERATIONS == (
         "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "compact_keys", "deadlock",
@@ -60,7 +60,7 @@ def test_every_operation_has_a_name_to_ask_for() -> None:
     )  # fmt: skip
 
 
-def test_a_grant_says_to_whom() -> None:
+def test_grant_row_names_the_holder() -> None:
     """An acquire is one record with owner, token, session, principal and address; a retry is marked as one."""
     log = Log()
     session = log.open()
@@ -126,7 +126,7 @@ def test_an_expiry_says_whose_lock_ended_and_who_is_next() -> None:
     ]  # fmt: skip
 
 
-def test_a_timer_that_found_nothing_is_no_record() -> None:
+def test_no_op_expiry_is_hidden_by_default() -> None:
     """An Expire of a lease that was renewed meanwhile ended nothing: only `everything` shows it."""
     log = Log()
     acquire(log, log.open(), 1)
@@ -168,7 +168,7 @@ def test_a_forced_end_carries_the_administrators_reason() -> None:
     )  # fmt: skip
 
 
-def test_a_session_takes_its_locks_along() -> None:
+def test_session_end_and_its_swept_locks_have_rows() -> None:
     """A session that ran out, and then each lock of it that is swept, say so."""
     log = Log()
     session = log.open()
@@ -183,7 +183,7 @@ def test_a_session_takes_its_locks_along() -> None:
     ]
 
 
-def test_every_command_has_its_names() -> None:
+def test_random_logs_give_consistent_rows() -> None:
     """A random log of every kind of command reads without an exception, each end after its beginning.
 
     What was done to a lease says whose it was, whatever said so before.
@@ -217,7 +217,7 @@ def test_every_command_has_its_names() -> None:
     assert len(owned) == 4
 
 
-def test_a_wait_that_its_client_gave_up_is_not_its_sessions_end() -> None:
+def test_cancelled_wait_is_distinct_from_session_end() -> None:
     """A later acquire in the slot of one that waits ends the wait, and its session is not to blame."""
     log = Log()
     first, second = log.open(), log.open()
@@ -248,7 +248,7 @@ def test_a_release_that_passes_over_a_dead_waiter_says_why_it_is_gone() -> None:
     ]
 
 
-def test_what_was_refused_before_the_log_is_a_count_each() -> None:
+def test_admission_refusals_are_one_row_per_count() -> None:
     """A node's report is one record for each kind, principal and address, and none where it has nothing to say."""
     log = Log()
     log.open()

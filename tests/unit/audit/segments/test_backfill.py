@@ -152,7 +152,7 @@ def test_a_crash_while_the_open_segment_is_filled_loses_nothing(calls: int, seed
     assert (problems(report_of(disk)), finished_files(disk)) == ([], twin_files())
 
 
-def test_a_segment_that_has_no_place_any_more_is_thrown_away() -> None:
+def test_fetched_segment_that_no_longer_fits_a_gap_is_discarded() -> None:
     """The limits may delete the note meanwhile, and another segment may lie there: the directory stays as it was."""
     disk = sim_disk()
     log, _ = with_gap(disk)
@@ -166,7 +166,7 @@ def test_a_segment_that_has_no_place_any_more_is_thrown_away() -> None:
     assert (finished_files(disk), FETCHED in disk.list()) == (before, False)
 
 
-def test_what_the_limits_would_delete_is_not_taken() -> None:
+def test_segment_that_retention_would_delete_is_not_fetched() -> None:
     """Beyond the size nothing is taken in, and what is too old or too large is not even asked for."""
     disk = sim_disk()
     with_gap(disk, keep=RetentionPolicy(size=1 << 40))
@@ -185,7 +185,7 @@ def test_what_the_limits_would_delete_is_not_taken() -> None:
 
 
 @pytest.mark.parametrize("shipped", [None, True, False])
-def test_at_the_size_limit_what_is_older_goes_for_a_gap(shipped: bool | None) -> None:
+def test_backfill_at_the_size_limit_evicts_older_segments(shipped: bool | None) -> None:
     """A node that is full keeps the newest without a hole; but nothing goes that its store lacks."""
     size = with_gap(sim_disk())[0].kept.size
     disk = sim_disk()
@@ -230,7 +230,7 @@ def _part(last: int) -> Part:
     return read_part(whole(), 0, last, 0)
 
 
-def test_a_part_is_of_the_segment_that_ends_there() -> None:
+def test_part_is_looked_up_by_the_segments_last_index() -> None:
     """PassResult by its end, then by its name; what is not there has no size."""
     name, data = list(twin_files().items())[5]
     first, last = int(name[6:26]), int(name[27:47])
@@ -242,7 +242,7 @@ def test_a_part_is_of_the_segment_that_ends_there() -> None:
     assert [read_part(whole(), *ask, 0) for ask in ((0, last - 1), (0, 0))] == [Part(), Part()]
 
 
-def test_only_the_segment_that_the_gap_notes_is_begun() -> None:
+def test_segment_header_must_match_the_gap() -> None:
     """Another one, one of another cluster, one that begins before the gap, and one that does not follow are refused."""
     disk = sim_disk()
     with_gap(disk)
@@ -275,7 +275,7 @@ def _check(data: bytes, header_of: bytes) -> None:
 
 @settings(max_examples=examples(200))
 @given(which=st.integers(0, 19), at=st.integers(HEADER_SIZE, 1 << 20), bit=st.integers(0, 7))
-def test_no_flipped_bit_and_no_other_length_is_believed(which: int, at: int, bit: int) -> None:
+def test_corrupted_or_resized_segment_is_rejected(which: int, at: int, bit: int) -> None:
     """A file behind the right header is taken only if its content is what the header stands for."""
     files = list(twin_files().values())
     data = files[which % len(files)]
@@ -288,7 +288,7 @@ def test_no_flipped_bit_and_no_other_length_is_believed(which: int, at: int, bit
             _check(wrong, data)
 
 
-def test_whole_blocks_of_another_content_are_not_believed() -> None:
+def test_valid_blocks_of_other_content_are_rejected() -> None:
     """Checksums alone are no proof: whoever changes a record makes them fit."""
     data = next(iter(twin_files().values()))
 

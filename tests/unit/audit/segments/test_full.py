@@ -37,7 +37,7 @@ def _segments(disk: SimDisk) -> list[str]:
     return [name for name in finished_files(disk) if name.endswith(".seg")]
 
 
-def test_the_oldest_go_and_each_leaves_a_note() -> None:
+def test_dropped_segments_leave_gap_markers() -> None:
     """What was dropped is named by its indexes and its digest: the chain goes through it, and nothing else is missing."""
     disk = sim_disk()
     log = audit_on(disk, keep=RetentionPolicy(size=HALF, ships=True))
@@ -57,7 +57,7 @@ def test_the_oldest_go_and_each_leaves_a_note() -> None:
     assert (log.kept.size <= HALF, log.ship(()).full) == (True, False)
 
 
-def test_what_the_store_has_goes_first_and_leaves_no_note() -> None:
+def test_shipped_segments_are_deleted_first_without_gap_markers() -> None:
     """The shipped front is deleted as without a store; what is kept begins behind it."""
     disk = sim_disk()
     log = audit_on(disk, keep=RetentionPolicy(size=HALF, ships=True))
@@ -89,7 +89,7 @@ def test_under_refuse_unshipped_segments_stay_beyond_the_size_limit() -> None:
     assert problems(report_of(disk)) == []
 
 
-def test_the_cluster_may_think_again_at_the_limit() -> None:
+def test_audit_full_policy_can_change_at_the_limit() -> None:
     """The store stays away, and an administrator lets locks go on without their audit; or the other way round."""
     disk, log = node(refuse=True)
     full = log.fit(0).full
@@ -105,7 +105,7 @@ def test_the_cluster_may_think_again_at_the_limit() -> None:
 
 
 @pytest.mark.parametrize("refuse", [False, True])
-def test_a_start_at_the_limit_waits_for_what_the_store_has(refuse: bool) -> None:
+def test_start_at_the_limit_waits_for_the_shipped_ranges(refuse: bool) -> None:
     """Until the shipper has looked, nothing that may be shipped is noted as lost, and no acquire is refused for it."""
     disk = sim_disk()
     audit_on(disk).append(records())
@@ -131,7 +131,7 @@ def test_a_shipper_that_never_sees_the_store_leaves_the_disk_bounded() -> None:
 
 
 @pytest.mark.parametrize("refuse", [False, True])
-def test_age_takes_only_what_the_store_has(refuse: bool) -> None:
+def test_age_limit_deletes_only_shipped_segments(refuse: bool) -> None:
     """Within the size, what is too old waits for the store under either setting."""
     disk = sim_disk()
     log = audit_on(disk, keep=RetentionPolicy(age_us=1, ships=True, refuse=refuse))
@@ -144,7 +144,7 @@ def test_age_takes_only_what_the_store_has(refuse: bool) -> None:
     assert (problems(report_of(disk)), report_of(disk).gaps) == ([], [])
 
 
-def test_notes_go_with_what_follows_them() -> None:
+def test_gap_markers_are_deleted_with_the_following_segment() -> None:
     """Once a segment behind the notes was shipped and goes, what is kept begins behind it, and nothing is missing."""
     disk, log = node(refuse=False)
     gone = log.kept.gaps
@@ -160,7 +160,7 @@ def test_notes_go_with_what_follows_them() -> None:
     assert smaller.kept.segments == 1
 
 
-def test_notes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gap_markers_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond so many before the first segment the oldest note goes."""
     assert GAP_MARKERS_MAX == 1_000
     monkeypatch.setattr("raftlock.audit.segments.retention.GAP_MARKERS_MAX", 3)
@@ -192,7 +192,7 @@ def test_a_crash_while_a_segment_is_dropped_loses_no_index(calls: int, seed: int
 
 
 @pytest.mark.parametrize("refuse", [False, True])
-def test_a_full_disk_takes_what_may_go(refuse: bool) -> None:
+def test_full_disk_follows_the_audit_full_policy(refuse: bool) -> None:
     """The oldest go under drop_oldest, and are told; under refuse_acquires the segment under way is given up instead."""
     disk = sim_disk(capacity=HALF)
 
@@ -205,7 +205,7 @@ def test_a_full_disk_takes_what_may_go(refuse: bool) -> None:
     assert (report.segments, report.last == SPANS[-1][1]) == (len(_segments(disk)), not refuse)
 
 
-def test_a_segment_that_was_given_up_is_noted_when_there_is_room_again() -> None:
+def test_abandoned_segment_gets_a_gap_marker_once_space_is_free() -> None:
     """Without room for the note, one note later says all that is missing, and the chain goes on behind it."""
     disk = sim_disk()
     log = audit_on(disk, keep=RetentionPolicy(ships=True, refuse=True))
@@ -232,7 +232,7 @@ def report_of_twin() -> bytes:
     return report_of(disk).digest
 
 
-def test_a_start_on_a_full_disk_goes_on_with_the_segment_under_way() -> None:
+def test_start_on_a_full_disk_continues_the_open_segment() -> None:
     """Nothing of it is given up, wherever the start is cut off, with unsynced writes lost or torn."""
     full = sim_disk()
     log = audit_on(full)
@@ -257,7 +257,7 @@ def test_a_start_on_a_full_disk_goes_on_with_the_segment_under_way() -> None:
 
 
 @pytest.mark.parametrize("room_comes", [False, True])
-def test_a_full_disk_has_no_room_for_the_first_note_and_the_node_starts(room_comes: bool) -> None:
+def test_node_starts_without_space_for_the_first_gap_marker(room_comes: bool) -> None:
     """Its snapshot was saved without an audit. What is missing is noted at the end of a segment, once there is room."""
     disk = sim_disk(capacity=0)
     log = audit_on(disk, snapshot_index=50)

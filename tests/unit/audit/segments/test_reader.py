@@ -11,7 +11,7 @@ from tests.unit.audit.ship_kit import node
 
 
 @pytest.mark.parametrize("step", [0, 1, 2, 5, 20])
-def test_a_follower_misses_nothing_of_a_node_that_goes_on(step: int) -> None:
+def test_reader_misses_no_record_of_a_running_node(step: int) -> None:
     """Blocks and segments are finished between any two looks: each record comes once, in order, without a hole."""
     for length in range(1, 60):
         follower = Follower(Busy(length, step))
@@ -21,7 +21,7 @@ def test_a_follower_misses_nothing_of_a_node_that_goes_on(step: int) -> None:
         assert len(found) >= min(length, len(records()))
 
 
-def test_full_blocks_are_read_also_where_nothing_is_shown_behind_them(tmp_path: Path) -> None:
+def test_full_blocks_are_read_without_a_published_tail(tmp_path: Path) -> None:
     """A node that was killed at its start has taken away what it last showed, and not the blocks before it."""
     whole = Busy(36, 0)
     files = {name: whole.read(name) for name in whole.list() if name != PENDING}

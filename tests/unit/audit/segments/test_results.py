@@ -13,7 +13,7 @@ from tests.unit.locks.kit import Log
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_what_is_read_is_what_was_answered(seed: int) -> None:
+def test_decoded_results_equal_the_answers(seed: int) -> None:
     """Whatever a log holds, its records say each answer, effect and owner as apply gave them, in both versions."""
     table = LockTable()
     table.set_version(OWNERS_SINCE if seed % 2 else 1)
@@ -42,7 +42,7 @@ def compact_of(log: Log, *requests: tuple[object, ...]) -> tuple[int, int] | Non
     return log.last.compact[0]
 
 
-def test_only_grants_at_once_and_releases_are_compact() -> None:
+def test_only_immediate_grants_and_releases_are_compact() -> None:
     """A refusal, a wait, a retry, and a release that offers the lock to the next one are told in full."""
     log = Log()
     session, other = log.open(), log.open()

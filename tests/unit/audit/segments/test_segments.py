@@ -22,7 +22,7 @@ from tests.unit.audit.kit import (
 from tests.verification.disks.simulated import CrashPoint, SimDisk
 
 
-def test_a_chain_goes_from_the_first_operation_on() -> None:
+def test_hash_chain_starts_at_the_first_operation() -> None:
     """Each segment follows the one before, the first begins at index 1, and nothing is missing or there twice."""
     disk = sim_disk()
     log = audit_on(disk)
@@ -40,7 +40,7 @@ def test_a_chain_goes_from_the_first_operation_on() -> None:
 
 @settings(max_examples=examples(40))
 @given(cuts=st.lists(st.integers(0, 300), max_size=12), shows=st.booleans())
-def test_how_a_node_gets_its_log_changes_nothing(cuts: list[int], shows: bool) -> None:
+def test_segments_do_not_depend_on_how_the_log_arrived(cuts: list[int], shows: bool) -> None:
     """However the entries come in turns, and whoever reads meanwhile, the finished bytes are the same."""
     disk = sim_disk()
     log = audit_on(disk)
@@ -112,7 +112,7 @@ def test_a_crash_between_any_two_calls_leaves_no_trace(
 
 
 @pytest.mark.slow
-def test_a_torn_end_of_the_segment_under_way_is_made_again() -> None:
+def test_torn_tail_of_the_open_segment_is_rebuilt() -> None:
     """The segment under way is cut at each byte in turn: the node rebuilds it from its snapshot's state and the log."""
     disk = sim_disk()
     log = audit_on(disk)
@@ -137,7 +137,7 @@ def test_a_torn_end_of_the_segment_under_way_is_made_again() -> None:
 
 
 @pytest.mark.parametrize("snapshot", [True, False])
-def test_a_start_hides_nothing_until_something_is_recorded(snapshot: bool) -> None:
+def test_restart_keeps_the_open_segment_readable_until_the_next_record(snapshot: bool) -> None:
     """A restarted node keeps its open audit segment readable until it records something new.
 
     Without a quorum it applies nothing and cannot rebuild the segment, which may be the only record of the last hour.
@@ -157,7 +157,7 @@ def test_a_start_hides_nothing_until_something_is_recorded(snapshot: bool) -> No
     assert finished_files(disk) == twin_files()
 
 
-def test_blocks_of_another_log_are_not_gone_on_with() -> None:
+def test_blocks_of_another_log_are_not_continued() -> None:
     """Whole blocks that are not those that the snapshot counts are no beginning of its segment."""
     mine, other = audit_on(sim_disk()), sim_disk()
     mine.append(records()[:14])
@@ -169,7 +169,7 @@ def test_blocks_of_another_log_are_not_gone_on_with() -> None:
     assert [reason for _, _, reason in report_of(other).gaps] == ["damage"]
 
 
-def test_a_node_that_gets_a_snapshot_notes_a_gap_and_goes_on_alike() -> None:
+def test_snapshot_install_records_a_gap_and_segments_stay_identical() -> None:
     """What a snapshot stands for is not on the node: that is noted, and later segments are those of the others."""
     other, disk = audit_on(sim_disk()), sim_disk()
     other.append(records()[:150])
@@ -200,7 +200,7 @@ def _twin_disk() -> SimDisk:
     return disk
 
 
-def test_a_gap_is_noted_also_if_the_node_dies_before_it_is() -> None:
+def test_gap_is_recorded_after_a_crash_before_its_marker() -> None:
     """A crash right after the snapshot was installed changes nothing: the gap is seen at the start."""
     other, disk = audit_on(sim_disk()), sim_disk()
     other.append(records()[:150])
@@ -215,7 +215,7 @@ def test_a_gap_is_noted_also_if_the_node_dies_before_it_is() -> None:
     assert report.digest == report_of(_twin_disk()).digest
 
 
-def test_what_was_not_audited_is_a_gap() -> None:
+def test_unaudited_range_is_a_gap() -> None:
     """Switched on again after a snapshot was saved without it, the audit begins another chain and says so."""
     disk = sim_disk()
     audit_on(disk).append(records()[:40])
@@ -227,7 +227,9 @@ def test_what_was_not_audited_is_a_gap() -> None:
     assert (problems(report), report.gaps) == ([], [(end + 1, 100, "the audit was off")])
 
 
-def test_a_start_looks_at_each_name_a_few_times(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_accesses_each_file_a_bounded_number_of_times(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Not at each beside each other one: a node of many small segments would take minutes."""
     disk, looks = sim_disk(), list[str]()
     audit_on(disk).append(records())
@@ -239,7 +241,7 @@ def test_a_start_looks_at_each_name_a_few_times(monkeypatch: pytest.MonkeyPatch)
     assert 0 < len(looks) < 4 * files
 
 
-def test_the_oldest_go_first() -> None:
+def test_oldest_segments_are_deleted_first() -> None:
     """Beyond the size limit the oldest segments are deleted, never the newest; the rest verifies."""
     disk = sim_disk()
 
@@ -252,7 +254,7 @@ def test_the_oldest_go_first() -> None:
     assert 1 < len(kept) < len(twin_files())
 
 
-def test_the_age_is_the_logs() -> None:
+def test_segment_age_uses_log_time() -> None:
     """A segment goes when it is older than the newest by more than the limit, in the log's own time."""
     disk = sim_disk()
 
@@ -278,7 +280,7 @@ def test_a_clock_that_jumps_ahead_deletes_nothing() -> None:
     assert (problems(report_of(disk)), report_of(disk).first) == ([], 1)
 
 
-def test_a_full_disk_costs_audit_and_no_lock() -> None:
+def test_full_disk_drops_audit_records_but_no_lock() -> None:
     """Without room the oldest segments go; what cannot be written at all is a gap, and the chain goes on behind it."""
     disk = sim_disk(capacity=6_000)
     log = audit_on(disk)
@@ -298,7 +300,7 @@ def test_a_full_disk_costs_audit_and_no_lock() -> None:
     assert report.digest == report_of(_twin_disk()).digest
 
 
-def test_the_age_of_gaps_in_a_row_is_that_of_the_segment_behind_them() -> None:
+def test_consecutive_gaps_take_the_age_of_the_next_segment() -> None:
     """Two snapshots installed before a segment is finished leave consecutive gaps; looking up their age must terminate."""
     disk = sim_disk()
     log = audit_on(disk)

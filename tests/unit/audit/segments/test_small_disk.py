@@ -98,7 +98,7 @@ def test_unshipped_segments_fill_the_disk_and_then_acquires_wait_for_the_store()
     assert node.fit() == RetentionResult([], full=False)
 
 
-def test_records_that_go_on_coming_to_a_full_node_never_take_the_room_of_the_log() -> None:
+def test_records_on_a_full_node_never_use_the_logs_reserved_space() -> None:
     """The segment with the last grant is finished and kept. Later ones that do not fit are noted as gaps."""
     node = Node(PROTECTS)
 
@@ -129,7 +129,7 @@ def test_a_disk_that_others_fill_costs_no_unshipped_record() -> None:
     assert (node.fit(), node.disk.list()) == (RetentionResult([], full=True), files)
 
 
-def test_drop_oldest_makes_room_with_a_note_for_each_unshipped_segment() -> None:
+def test_drop_oldest_leaves_a_gap_marker_for_each_unshipped_segment() -> None:
     """Locks go on, and the chain says what was lost."""
     node = Node(RetentionPolicy(ships=True))
     node.log.ship(())
@@ -143,7 +143,7 @@ def test_drop_oldest_makes_room_with_a_note_for_each_unshipped_segment() -> None
     assert node.used_max <= ROOM
 
 
-def test_without_a_store_even_the_newest_records_give_way_and_the_chain_goes_on() -> None:
+def test_without_a_store_even_the_newest_records_are_dropped_for_space() -> None:
     """On a disk that the log needs whole no acquire is refused; with room again the segments are everybody's."""
     node = Node(RetentionPolicy(refuse=True), room=0)
     node.record(records()[:200])

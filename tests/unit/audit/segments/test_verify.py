@@ -128,7 +128,7 @@ def test_tampering_is_caught(change: object) -> None:
     assert re.search(r"^audit-\d+-\d+\.seg at offset \d+: .", str(damages[0]))
 
 
-def test_what_was_deleted_as_too_old_is_no_damage() -> None:
+def test_segments_deleted_by_age_are_not_damage() -> None:
     """A chain may begin late: the first segment that is there says which one it follows."""
     source = whole()
     names = source.list()
@@ -174,7 +174,7 @@ def said(report: Report) -> tuple[list[str], tuple[int, int] | None, int]:
     return [str(damage) for damage in report.damages], report.open_missing, report.open_last
 
 
-def test_the_segment_under_way_is_whole() -> None:
+def test_open_segment_verifies() -> None:
     """What nobody touched shows everything, with and without records behind the last full block."""
     assert [said(report_of(under_way(length))) for length in (36, 34, 21)] == [
         ([], None, 36),
@@ -185,7 +185,7 @@ def test_the_segment_under_way_is_whole() -> None:
 
 @settings(max_examples=examples(100))
 @given(data=st.data())
-def test_a_flipped_bit_in_the_segment_under_way_is_caught(data: st.DataObject) -> None:
+def test_flipped_bit_in_the_open_segment_is_caught(data: st.DataObject) -> None:
     """Any bit of any block, also of the last one: file and offset are named, and what is missing with it."""
     disk = under_way(36)
     blocks = offsets(disk)
@@ -201,7 +201,7 @@ def test_a_flipped_bit_in_the_segment_under_way_is_caught(data: st.DataObject) -
     assert (report.open_missing, report.open_last) == ((first, 34), 36)
 
 
-def test_a_last_block_that_is_lost_is_caught_also_where_nothing_is_behind_it() -> None:
+def test_lost_last_block_is_caught_when_the_next_block_is_empty() -> None:
     """Right after a block was filled the next one is empty: the number of full blocks says that one is missing."""
     disk = under_way(34)
     at = offsets(disk)[2]
@@ -211,7 +211,7 @@ def test_a_last_block_that_is_lost_is_caught_also_where_nothing_is_behind_it() -
     assert said(report_of(disk)) == ([f"{OPEN} at offset {at}: {problem}"], (30, 0), 29)
 
 
-def test_blocks_that_were_cut_off_are_missed() -> None:
+def test_truncated_blocks_are_reported_missing() -> None:
     """A file that ends behind a whole block looks whole, and is not."""
     disk = under_way(36)
     at = offsets(disk)[1]
@@ -257,14 +257,14 @@ def test_a_node_that_is_killed_leaves_no_damage() -> None:
 
 
 @pytest.mark.parametrize("step", [1, 2, 5, 20])
-def test_a_node_may_go_on_meanwhile(step: int) -> None:
+def test_verify_works_while_the_node_is_writing(step: int) -> None:
     """Blocks and segments that are finished between two looks are neither damage nor missing."""
     reports = [verify(Busy(length, step)) for length in range(1, 60)]
 
     assert [said(report)[:2] for report in reports] == [([], None)] * len(reports)
 
 
-def test_what_a_snapshot_skipped_is_said_before_its_gap_is_noted() -> None:
+def test_range_skipped_by_a_snapshot_is_reported_before_its_gap_marker() -> None:
     """The beginning of the segment under way is not on a node that got a snapshot: no damage, and not whole either."""
     other, disk = audit_on(sim_disk()), sim_disk()
     other.append(records()[:36])

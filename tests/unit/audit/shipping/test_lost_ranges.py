@@ -59,7 +59,7 @@ def given_up(folder: Path, lost: set[int], files: dict[str, bytes] | None = None
 
 
 @given(st.sets(st.integers(1, len(FEW) - 2), min_size=1))
-def test_whatever_is_lost_every_day_is_closed_and_the_loss_is_told(lost: set[int]) -> None:
+def test_days_close_and_losses_are_reported_for_any_lost_range(lost: set[int]) -> None:
     """Whole days too, and what is lost where one day ends and the next begins."""
     with TemporaryDirectory() as folder:
         tier = given_up(Path(folder), lost, FEW)
@@ -74,7 +74,7 @@ def test_whatever_is_lost_every_day_is_closed_and_the_loss_is_told(lost: set[int
     assert report.manifests == len(days) - 1
 
 
-def test_a_segment_that_turns_up_too_late_is_passed_over(tmp_path: Path) -> None:
+def test_late_segment_is_skipped(tmp_path: Path) -> None:
     """Its day has its manifest. It waits for nothing, and the node may delete it."""
     lost = {3, 4}
     tier = given_up(tmp_path / "a", lost)
@@ -88,7 +88,7 @@ def test_a_segment_that_turns_up_too_late_is_passed_over(tmp_path: Path) -> None
     assert Shipper(node(tmp_path / "b"), tier).lag().segments == 0
 
 
-def test_the_end_of_a_closed_day_that_turns_up_too_late_holds_up_nothing(tmp_path: Path) -> None:
+def test_late_last_segment_of_a_closed_day_does_not_block_shipping(tmp_path: Path) -> None:
     """Its hole belongs to the next day, which is still open: no manifest names the gap yet."""
     files, tier = files_of_days(), MemoryTier()
     names = sorted(files)
@@ -139,7 +139,7 @@ def test_an_object_that_came_too_late_is_no_damage(tmp_path: Path) -> None:
     assert (report.problems, report.late, len(report.gaps)) == ([], 2, 1)
 
 
-def test_one_that_turns_up_in_time_is_shipped(tmp_path: Path) -> None:
+def test_segment_that_arrives_in_time_is_shipped(tmp_path: Path) -> None:
     """The day is closed as if nothing had been lost."""
     tier, whole = MemoryTier(), MemoryTier()
     Shipper(node(tmp_path / "a", without({3})), tier).run_once()
@@ -152,7 +152,7 @@ def test_one_that_turns_up_in_time_is_shipped(tmp_path: Path) -> None:
     assert verify_archive(tier).problems == []
 
 
-def test_a_note_of_what_is_not_lost_is_not_told(tmp_path: Path) -> None:
+def test_gap_marker_for_present_records_is_not_reported_as_loss(tmp_path: Path) -> None:
     """Anybody who writes to the store can put one. It is no loss, and hides none that a manifest does not know."""
     tier = given_up(tmp_path, {3})
     told = verify_archive(tier).gaps
@@ -175,7 +175,7 @@ def test_a_note_of_what_is_not_lost_is_not_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("how", ["removed", "changed"])
-def test_a_note_that_somebody_touched_is_named(tmp_path: Path, how: str) -> None:
+def test_tampered_gap_marker_is_reported(tmp_path: Path, how: str) -> None:
     """Who wants to hide a loss has to write every manifest since anew."""
     tier = given_up(tmp_path, {3})
     key = next(iter(tier.list(GAPS))).key
@@ -187,7 +187,7 @@ def test_a_note_that_somebody_touched_is_named(tmp_path: Path, how: str) -> None
     assert key in [where for where, _ in verify_archive(tier).problems]
 
 
-def test_only_a_hole_can_be_given_up(tmp_path: Path) -> None:
+def test_only_a_gap_can_be_declared_lost(tmp_path: Path) -> None:
     """What is there, what a manifest vouches for, and what was given up already cannot."""
     tier = given_up(tmp_path, {3})
     first, last = indexes(sorted(files_of_days())[3])
@@ -204,7 +204,7 @@ def test_only_a_hole_can_be_given_up(tmp_path: Path) -> None:
         give_up(tier, gap(first, last + 1))
 
 
-def test_a_hole_behind_days_that_expired_can_be_given_up(tmp_path: Path) -> None:
+def test_gap_after_expired_days_can_be_declared_lost(tmp_path: Path) -> None:
     """`ship` counts it from the last manifest, also when no object of that day is left."""
     names = sorted(files_of_days())
     tier = MemoryTier()
@@ -220,7 +220,7 @@ def test_a_hole_behind_days_that_expired_can_be_given_up(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("at_once", [False, True])
-def test_a_bucket_with_versions_takes_one_note_of_a_hole(tmp_path: Path, at_once: bool) -> None:
+def test_versioned_bucket_gets_one_gap_marker(tmp_path: Path, at_once: bool) -> None:
     """Who repeats it since the answer was lost is told so; two at the same moment do not stop the manifests."""
     tier = MemoryTier(versions=True)
     shipper = Shipper(node(tmp_path, without({3})), tier)
@@ -243,7 +243,7 @@ def audit(*arguments: object) -> Result:
     return CliRunner().invoke(main, ["audit", *map(str, arguments)])
 
 
-def test_the_command_does_what_ship_says(tmp_path: Path) -> None:
+def test_command_suggested_by_ship_declares_the_gap_lost(tmp_path: Path) -> None:
     """`ship` names the hole and the way out of it; `verify` names who took it."""
     node(tmp_path / "data" / "audit", without({3}))
     url = (tmp_path / "store").as_uri()

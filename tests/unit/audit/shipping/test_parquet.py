@@ -46,7 +46,7 @@ def read(data: bytes) -> list[Row]:
 
 @settings(max_examples=examples(15))
 @given(seed=st.integers(0, 10_000), length=st.integers(2, 120))
-def test_every_record_comes_back(seed: int, length: int) -> None:
+def test_every_record_round_trips(seed: int, length: int) -> None:
     """What is read of a segment's Parquet is what its records tell, every field, in order, nothing else."""
     for name, data in files_of_days(seed, length).items():
         _, parquet = encode_segment(data, file=name)
@@ -54,7 +54,7 @@ def test_every_record_comes_back(seed: int, length: int) -> None:
         assert read(parquet) == told(data, name)
 
 
-def test_a_field_without_a_column_comes_back() -> None:
+def test_field_without_a_column_round_trips() -> None:
     """Settings, members and what else is rare are kept in `detail` and come back in their places."""
     name, data = next(iter(files_of_days().items()))
     _, parquet = encode_segment(data, file=name)
@@ -65,7 +65,7 @@ def test_a_field_without_a_column_comes_back() -> None:
     assert genesis == told(data, name)[0]
 
 
-def test_counts_of_refusals_come_back() -> None:
+def test_refusal_counts_round_trip() -> None:
     """What a count has no column for is in `detail`, and each count is a row of its own."""
     first = records(1, 2)
     items = ((11, "queue", "", "10.0.0.1", 312), (15, "session", "ann", "other", 1))
@@ -140,7 +140,7 @@ def test_a_damaged_segment_makes_no_file(at: int) -> None:
         encode_segment(bytes(broken), file=name)
 
 
-def test_a_segment_with_anothers_content_makes_no_file() -> None:
+def test_segment_with_foreign_content_produces_no_file() -> None:
     """Header and blocks may each be whole: what the header says of the content is checked."""
     (name, data), other = [
         (name, data)
@@ -153,13 +153,13 @@ def test_a_segment_with_anothers_content_makes_no_file() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"PAR1" + bytes(20) + b"PAR1"])
-def test_what_is_no_parquet_is_damage(data: bytes) -> None:
+def test_non_parquet_object_is_damage(data: bytes) -> None:
     """The reader says what is wrong and does not let pyarrow's exceptions out."""
     with pytest.raises(AuditDamaged):
         read_schema(data, file="x")
 
 
-def test_metadata_that_is_no_text_is_damage() -> None:
+def test_non_text_metadata_is_damage() -> None:
     """A flipped bit in the footer gives bytes that are no UTF-8."""
     schema = pa.schema([pa.field("a", pa.int64())], metadata={b"raftlock.\xac": b"\xac"})
 
@@ -167,7 +167,7 @@ def test_metadata_that_is_no_text_is_damage() -> None:
         origin_of(schema, file="x")
 
 
-def test_parquet_of_something_else_is_damage() -> None:
+def test_foreign_parquet_file_is_damage() -> None:
     """A file without our metadata is none of the audit."""
     sink = pa.BufferOutputStream()
     pq.write_table(pa.table({"a": [1]}), sink)

@@ -26,7 +26,7 @@ def audit(*arguments: object) -> Result:
     return CliRunner().invoke(main, ["audit", *map(str, arguments)])
 
 
-def test_from_the_node_to_the_answer(data: Path, tmp_path: Path) -> None:
+def test_ship_status_verify_and_query_agree(data: Path, tmp_path: Path) -> None:
     """Status, ship, status, verify and query agree on what there is."""
     url = (tmp_path / "store").as_uri()
     segments = len(files_of_days())
@@ -58,7 +58,7 @@ def test_from_the_node_to_the_answer(data: Path, tmp_path: Path) -> None:
     assert [(row["resource"], row["operation"]) for row in rows] == [("a", "offer")] * 2
 
 
-def test_metrics_ask_the_store_nothing(
+def test_metrics_make_no_store_requests(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One that goes away right behind a whole pass does not end the shipper, and what waits is told."""
@@ -79,7 +79,7 @@ def test_metrics_ask_the_store_nothing(
     assert (done.exit_code, "raftlock_audit_ship_lag_segments 0\n" in file.read_text()) == (0, True)
 
 
-def test_metrics_that_cannot_be_written_end_no_shipper(data: Path, tmp_path: Path) -> None:
+def test_metrics_write_failure_does_not_stop_the_shipper(data: Path, tmp_path: Path) -> None:
     """Their disk is full, or somebody removed their directory: it says so, and ships."""
     file, store = tmp_path / "gone" / "metrics", tmp_path / "store"
 
@@ -91,9 +91,7 @@ def test_metrics_that_cannot_be_written_end_no_shipper(data: Path, tmp_path: Pat
     assert "wrote the manifest for " in done.stdout
 
 
-def test_an_anchor_file_goes_along_and_stays_when_something_is_wrong(
-    data: Path, tmp_path: Path
-) -> None:
+def test_anchor_file_advances_only_when_verification_passes(data: Path, tmp_path: Path) -> None:
     """It is made by the first look, follows the newest day, and a store without that day is not what it was."""
     store, note = tmp_path / "store", tmp_path / "anchor"
     audit("ship", "--data", data, "--to", store.as_uri(), "--once", "--nice", 0)
@@ -132,7 +130,7 @@ def test_an_anchor_file_of_something_else_is_left_alone(data: Path, tmp_path: Pa
     assert (result.exit_code, note.read_text()) == (2, "Dear Ann,\n")
 
 
-def test_damage_is_named_and_ends_with_1(data: Path, tmp_path: Path) -> None:
+def test_damage_is_reported_with_exit_code_1(data: Path, tmp_path: Path) -> None:
     """A segment that is not whole is on stderr with its file, and an object that is not by its key."""
     url = (tmp_path / "store").as_uri()
     name = sorted(files_of_days())[2]
@@ -146,7 +144,7 @@ def test_damage_is_named_and_ends_with_1(data: Path, tmp_path: Path) -> None:
     assert (verified.exit_code, "are missing before this object" in verified.stderr) == (1, True)
 
 
-def test_what_is_wrong_is_one_object_too(data: Path, tmp_path: Path) -> None:
+def test_failed_verify_prints_one_json_object(data: Path, tmp_path: Path) -> None:
     """With --json stdout has the report alone, of a node and of a store; the first thing wrong is on stderr."""
     url = (tmp_path / "store").as_uri()
     audit("ship", "--data", data, "--to", url, "--once", "--nice", 0)
@@ -163,7 +161,7 @@ def test_what_is_wrong_is_one_object_too(data: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "since", ["2026-11-26", "2026-11-26T23:30:00Z", "2026-11-27T01:30:00+02:00"]
 )
-def test_a_verify_of_the_store_begins_with_the_day_of_a_moment(
+def test_store_verify_starts_at_the_day_of_the_given_time(
     data: Path, tmp_path: Path, since: str
 ) -> None:
     """The day before expired: without --since that is damage, with any moment of the next day (UTC) it is not."""
@@ -178,7 +176,7 @@ def test_a_verify_of_the_store_begins_with_the_day_of_a_moment(
     assert (expired.exit_code, found.exit_code, found.stderr) == (1, 0, "")
 
 
-def test_a_verify_of_a_node_begins_with_the_segment_of_a_moment(data: Path) -> None:
+def test_node_verify_starts_at_the_segment_of_the_given_time(data: Path) -> None:
     """What is older is not looked at, and it says so; behind all segments the newest one still is."""
     names = sorted(files_of_days())
     old, newest = data / "audit" / names[2], data / "audit" / names[-1]
@@ -286,7 +284,7 @@ def test_bad_input_says_what_is_allowed(
         (["boto3"], ["audit", "init-bucket", "--to", "s3://b"], "pip install 'raftlock[audit]'"),
     ],
 )
-def test_what_is_not_installed_is_said(lacks: list[str], arguments: list[str], says: str) -> None:
+def test_missing_dependency_is_reported(lacks: list[str], arguments: list[str], says: str) -> None:
     """Where only the client or the server is installed, the other commands work, and these say what they need."""
     program = (
         "import sys\n"

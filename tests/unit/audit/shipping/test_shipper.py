@@ -82,7 +82,7 @@ def test_a_second_pass_finds_nothing_to_do(tmp_path: Path, tier: MemoryTier) -> 
 
 @settings(max_examples=examples(30))
 @given(st.integers(0, 1 << 32), st.integers(1, 3))
-def test_whatever_fails_the_store_ends_the_same(
+def test_store_converges_despite_failures_and_restarts(
     expected_few: dict[str, bytes], seed: int, nodes: int
 ) -> None:
     """Calls that fail before and behind their effect, shippers that die and others that begin: the same objects."""
@@ -109,7 +109,7 @@ def test_whatever_fails_the_store_ends_the_same(
 
 @settings(max_examples=examples(8))
 @given(st.data())
-def test_nodes_that_lack_some_ship_the_whole_together(
+def test_nodes_with_partial_logs_together_ship_everything(
     expected_few: dict[str, bytes], data: st.DataObject
 ) -> None:
     """Where each segment is on one node at least, the store ends complete, in whatever order they come."""
@@ -128,9 +128,7 @@ def test_nodes_that_lack_some_ship_the_whole_together(
         assert contents(store) == expected_few
 
 
-def test_what_a_shipper_keeps_in_mind_does_not_grow_with_the_store(
-    tmp_path: Path, tier: MemoryTier
-) -> None:
+def test_shipper_memory_does_not_grow_with_the_store(tmp_path: Path, tier: MemoryTier) -> None:
     """Its node deletes what is old; days that are closed are not needed either."""
     files = sorted(files_of_days(length=600).items())
     directory, kept = node(tmp_path, {}), list[int]()
@@ -167,7 +165,7 @@ def test_a_day_with_a_hole_stays_open_until_another_node_fills_it(
     assert contents(tier) == expected
 
 
-def test_a_hole_that_nobody_fills_costs_no_listing_of_all_that_came_since(tmp_path: Path) -> None:
+def test_unfilled_gap_does_not_cause_a_full_listing(tmp_path: Path) -> None:
     """Each pass meets it again, and must not take longer with each day that passes."""
     files = files_of_days()
     hole = sorted(files)[3]
@@ -219,7 +217,7 @@ def test_a_day_that_does_not_follow_the_last_manifest_stays_open(
     assert found.closed == []
 
 
-def test_other_content_under_our_name_is_an_alarm_and_stays(
+def test_conflicting_object_raises_an_alarm_and_is_kept(
     tmp_path: Path, tier: MemoryTier, expected: dict[str, bytes]
 ) -> None:
     """An object that somebody changed is never overwritten."""
@@ -283,7 +281,7 @@ def test_other_records_of_the_same_indexes_are_an_alarm(
         assert contents(tier) == before
 
 
-def test_indexes_that_are_there_twice_close_no_day(tmp_path: Path, tier: MemoryTier) -> None:
+def test_duplicate_indexes_keep_the_day_open(tmp_path: Path, tier: MemoryTier) -> None:
     """In another hour than their own nobody looked when they were put. It is a conflict, and no hole to give up."""
     files = dict(sorted(files_of_days().items()))
     Shipper(node(tmp_path / "a", dict(list(files.items())[:8])), tier).run_once()
@@ -310,9 +308,7 @@ def test_another_cluster_is_refused(tmp_path: Path, versions: bool) -> None:
 
 
 @pytest.mark.parametrize("when", ["between two passes", "in the middle of one"])
-def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
-    tmp_path: Path, when: str
-) -> None:
+def test_upload_to_a_bare_mount_point_does_not_count_as_shipped(tmp_path: Path, when: str) -> None:
     """Segments do not count as shipped while the target directory is unmounted, or the node would delete its only copy."""
     files, mount = dict(sorted(files_of_days().items())), tmp_path / "mount"
     tier = FileStore(mount)
@@ -384,7 +380,7 @@ def test_segments_from_before_the_stores_first_closed_day_are_not_shipped(
     assert verify_archive(tier).problems == []
 
 
-def test_patience_waits_longer_each_time_and_gives_up_when_told(tmp_path: Path) -> None:
+def test_retries_back_off_and_stop_at_the_attempt_limit(tmp_path: Path) -> None:
     """The waits lie below a limit that doubles up to a bound; after the last attempt the failure comes out."""
     shipper = Shipper(node(tmp_path / "node"), ShakyTier(MemoryTier(), lambda: "before"))
     waits: list[float] = []

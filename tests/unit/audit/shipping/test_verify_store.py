@@ -61,7 +61,7 @@ def rewritten(data: bytes) -> bytes:
     return sink.getvalue().to_pybytes()
 
 
-def test_what_is_whole_has_no_problem(objects: dict[str, bytes]) -> None:
+def test_intact_store_verifies(objects: dict[str, bytes]) -> None:
     """It counts objects and manifests, and says the digest of the newest manifest."""
     last = max(key for key in objects if key.startswith(MANIFESTS))
 
@@ -183,7 +183,7 @@ def mix_clusters(objects: dict[str, bytes]) -> tuple[dict[str, bytes], str]:
         mix_clusters,
     ],
 )
-def test_what_somebody_did_is_named(
+def test_tampering_is_reported(
     objects: dict[str, bytes],
     change: Callable[[dict[str, bytes]], tuple[dict[str, bytes], str]],
 ) -> None:
@@ -204,7 +204,7 @@ def test_an_anchor_notices_that_all_was_rewritten(objects: dict[str, bytes]) -> 
     assert (kept, [key for key, _ in lost]) == ([], [MANIFESTS])
 
 
-def test_days_that_expired_are_left_out_when_it_is_said(objects: dict[str, bytes]) -> None:
+def test_expired_days_are_skipped_on_request(objects: dict[str, bytes]) -> None:
     """Without the day their absence is damage; with it the manifests are still a chain."""
     kept = {k: d for k, d in objects.items() if "day=2026-11-25/" not in k}
 
@@ -212,7 +212,7 @@ def test_days_that_expired_are_left_out_when_it_is_said(objects: dict[str, bytes
     assert verify_archive(store(kept), since="2026-11-26").problems == []
 
 
-def test_a_node_notices_what_was_rewritten_in_the_open_day(
+def test_node_comparison_detects_a_rewrite_in_the_open_day(
     tmp_path: Path, objects: dict[str, bytes]
 ) -> None:
     """Its segments give the same bytes, or the object is not what the cluster recorded."""

@@ -24,7 +24,7 @@ def worker_of(
     return Worker(make, orders, said.append, every_s=7, backoff=backoff), orders, said
 
 
-def test_a_leaders_pass_tells_each_segment_and_what_waits(tmp_path: Path) -> None:
+def test_leader_pass_reports_shipped_segments_and_backlog(tmp_path: Path) -> None:
     """Each segment is named once; then nothing waits, and the next pass is after the interval."""
     tier = MemoryTier()
     worker, _, said = worker_of(lambda: Shipper(node(tmp_path), tier))
@@ -41,7 +41,7 @@ def test_a_leaders_pass_tells_each_segment_and_what_waits(tmp_path: Path) -> Non
     assert ([len(span) for span in spans], spans[-1]) == ([1] * len(spans), [(1, last)])
 
 
-def test_who_stands_by_fills_only_what_the_store_has_gone_past(tmp_path: Path) -> None:
+def test_standby_fills_only_gaps_behind_the_newest_shipped_segment(tmp_path: Path) -> None:
     """Of a hole in the middle and of what is newer than the store, it ships the hole, and closes no day."""
     tier, files = MemoryTier(), dict(sorted(files_of_days().items()))
     names = list(files)
@@ -60,7 +60,7 @@ def test_who_stands_by_fills_only_what_the_store_has_gone_past(tmp_path: Path) -
     assert (len(contents(tier)), wait_s) == (len(before) + 1, STANDBY_EVERY_S)
 
 
-def test_who_does_not_lead_any_more_stops_between_two_segments(tmp_path: Path) -> None:
+def test_deposed_leader_stops_between_segments(tmp_path: Path) -> None:
     """The order comes while a segment is put: that one is whole, and no other is begun."""
     tier = MemoryTier()
     worker, orders, said = worker_of(
@@ -81,7 +81,7 @@ def test_who_does_not_lead_any_more_stops_between_two_segments(tmp_path: Path) -
         (AuditConflict("x"), "conflict"),
     ],
 )
-def test_a_failure_is_told_by_its_kind_and_waited_after(error: Exception, kind: str) -> None:
+def test_failure_is_reported_by_kind_and_backs_off(error: Exception, kind: str) -> None:
     """It neither ends the process nor is tried again at once; where the store cannot be opened, it is opened anew."""
     tries = []
 
@@ -97,7 +97,7 @@ def test_a_failure_is_told_by_its_kind_and_waited_after(error: Exception, kind: 
     assert (len(tries), all(wait > 0 for wait in waits)) == (3, True)
 
 
-def test_in_an_outage_what_waits_is_told_without_the_store(tmp_path: Path) -> None:
+def test_backlog_is_reported_during_a_store_outage(tmp_path: Path) -> None:
     """A segment that comes while the store is away waits; those that were seen there do not."""
     files, fails = dict(sorted(files_of_days().items())), [""]
     names = list(files)
@@ -113,7 +113,7 @@ def test_in_an_outage_what_waits_is_told_without_the_store(tmp_path: Path) -> No
     assert (said[-1]["segments"], said[-1]["size"], said[-1]["passed"]) == (2, size, False)
 
 
-def test_a_pass_that_fails_says_nothing_of_holes(tmp_path: Path) -> None:
+def test_failed_pass_reports_no_gaps(tmp_path: Path) -> None:
     """What keeps a day open is still missing while the store is away: an alert on it must not end."""
     files, fails = files_of_days(), [""]
     folder = node(tmp_path, {name: files[name] for name in files if name != sorted(files)[3]})
@@ -127,7 +127,7 @@ def test_a_pass_that_fails_says_nothing_of_holes(tmp_path: Path) -> None:
     assert (missing > 0, said[-1]["event"], "missing" in said[-1]) == (True, "stands", False)
 
 
-def test_what_the_store_has_is_not_told_before_it_was_seen(tmp_path: Path) -> None:
+def test_shipped_ranges_are_unknown_until_the_store_is_reached(tmp_path: Path) -> None:
     """A shipper that starts in an outage must not say that nothing was shipped: the node would drop what was."""
     fails = ["before"]
     shipper = Shipper(node(tmp_path), ShakyTier(MemoryTier(), lambda: fails[0]))

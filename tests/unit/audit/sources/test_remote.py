@@ -59,7 +59,7 @@ def asked_of(
 
 @settings(max_examples=examples(20))
 @given(question=QUESTIONS, of=bounds(), seed=st.integers(0, 1 << 20))
-def test_nodes_far_away_are_a_source_like_disks(
+def test_remote_nodes_give_the_same_records_as_disks(
     tmp_path_factory: pytest.TempPathFactory, question: RowFilter, of: Bounds, seed: int
 ) -> None:
     """Two nodes with holes, asked for pages: the same rows and the same missing indexes as of their disks."""
@@ -81,7 +81,7 @@ def test_nodes_far_away_are_a_source_like_disks(
 
 @settings(max_examples=examples(20))
 @given(lines=st.integers(0, 30), resource=st.sampled_from((None, "a", "nobody")), of=bounds())
-def test_the_last_rows_are_the_last(
+def test_tail_returns_the_last_rows(
     whole: Directory, last_index: int, lines: int, resource: str | None, of: Bounds
 ) -> None:
     """As many as asked for, or all there are; what comes next begins behind them."""
@@ -119,7 +119,7 @@ def test_a_node_that_was_just_started_is_waited_for(
         assert (cost.missing, is_all) == ([(end + 1, 0)], False)
 
 
-def test_a_node_that_nobody_leads_says_what_it_does_not_show(tmp_path: Path) -> None:
+def test_leaderless_node_reports_its_missing_range(tmp_path: Path) -> None:
     """It was started and has applied nothing: what came behind its finished segments is not told, and not empty."""
     directory, cost = node(tmp_path, dict(FILES)), Cost()
     remote = Remote(asked_of(directory, Bounds(), 0), lambda _: None)
@@ -130,7 +130,7 @@ def test_a_node_that_nobody_leads_says_what_it_does_not_show(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("of", [Bounds(), Bounds(files=1)])
-def test_the_last_rows_are_looked_for_back_to_the_first(
+def test_tail_searches_back_to_the_first_record(
     whole: Directory, last_index: int, of: Bounds
 ) -> None:
     """A record of long ago is found, however few are asked for, and however many pages lie between."""
@@ -143,7 +143,7 @@ def test_the_last_rows_are_looked_for_back_to_the_first(
     assert (found, oldest["index"] < 250) == ([oldest], True)
 
 
-def test_the_last_rows_are_looked_for_beyond_a_hole(tmp_path: Path) -> None:
+def test_tail_searches_past_a_gap(tmp_path: Path) -> None:
     """Older records that a node has are found, although it lacks some in between."""
     directory = node(tmp_path, dict([*FILES[:5], *FILES[-2:]]))
     first = next(rows(RowFilter(operation="offer"), Cost(), archive=None, nodes=[Disk(directory)]))

@@ -24,7 +24,7 @@ from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError
 
 
-def test_what_is_allowed_passes() -> None:
+def test_valid_options_are_accepted() -> None:
     """Each encryption, class and limit on S3; and no option at all in a directory."""
     PutOptions("aws:kms", "k", "GLACIER_IR", 16_384, 5 << 20).check("s3")
     PutOptions("AES256", bandwidth=1 << 40, part_size=5 << 30).check("s3")
@@ -51,7 +51,7 @@ def test_what_is_allowed_passes() -> None:
         (PutOptions(part_size=1 << 20), "part_size", "not between 5242880 and 5368709120"),
     ],
 )
-def test_what_is_not_allowed_names_the_option(put: PutOptions, option: str, says: str) -> None:
+def test_invalid_option_is_named_in_the_error(put: PutOptions, option: str, says: str) -> None:
     """The command line with its flag, the configuration with its field."""
     with pytest.raises(BadPutOption) as caught:
         put.check("s3")
@@ -60,7 +60,7 @@ def test_what_is_not_allowed_names_the_option(put: PutOptions, option: str, says
 
 
 @pytest.mark.parametrize("put", [PutOptions("AES256"), PutOptions(bandwidth=1 << 20)])
-def test_a_directory_has_none_of_them(put: PutOptions) -> None:
+def test_file_store_refuses_s3_options(put: PutOptions) -> None:
     """They would be passed over in silence."""
     with pytest.raises(BadPutOption, match="applies only to an S3 bucket"):
         put.check("file")
@@ -113,14 +113,14 @@ def test_the_configuration_allows_what_a_bucket_takes() -> None:
     assert config_from({"node_id": 1, "data_dir": "x"}).put_options == PutOptions()
 
 
-def test_an_order_survives_the_command_line() -> None:
+def test_shipper_options_round_trip_through_the_command_line() -> None:
     """As it was given, options included."""
     order = WorkerConfig("d", "s3://b/x", put=PutOptions("aws:kms", "k", "GLACIER_IR", 1, 2))
 
     assert decode_config(order.encode()) == order
 
 
-def test_bytes_go_at_the_rate_and_idle_time_is_not_made_up_for() -> None:
+def test_pacer_keeps_the_rate_without_credit_for_idle_time() -> None:
     """Ten bytes at ten a second take a second; after a pause the next goes at once, and the one behind it waits."""
     now, slept = [100.0], list[float]()
 
@@ -139,7 +139,7 @@ def test_bytes_go_at_the_rate_and_idle_time_is_not_made_up_for() -> None:
     assert slept == pytest.approx([1.0, 0.5, 2.0])
 
 
-def test_a_body_waits_only_once_its_request_is_sent() -> None:
+def test_body_is_paced_only_once_the_request_is_sent() -> None:
     """What is read for the signature takes no time."""
     waited: list[float] = []
     pacer = Pacer(1, clock=lambda: 0.0, sleep=waited.append)
@@ -153,7 +153,7 @@ def test_a_body_waits_only_once_its_request_is_sent() -> None:
     assert (signed, sent, waited) == (b"abcdef", [b"abc", b"def", b""], [3.0])
 
 
-def test_a_store_that_passes_over_the_encryption_gets_no_record() -> None:
+def test_store_that_ignores_encryption_gets_no_record() -> None:
     """Its answer does not say that an object is encrypted. What was put once would count as shipped, and stay in plain."""
     put: list[str] = []
 
@@ -171,7 +171,7 @@ def test_a_store_that_passes_over_the_encryption_gets_no_record() -> None:
     assert put == ["p/encryption.probe"] * 2
 
 
-def test_parts_that_do_not_end_well_are_given_up() -> None:
+def test_failed_multipart_upload_is_aborted() -> None:
     """The upload is aborted, and the refusal is what is told."""
     asked: list[str] = []
 

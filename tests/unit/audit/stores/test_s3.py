@@ -42,9 +42,7 @@ def answered(code: str, status: int) -> ClientError:
         (NoCredentialsError(), StoreRefused),
     ],
 )
-def test_no_answer_and_later_are_tried_again_and_no_is_not(
-    error: Exception, kind: type[Exception]
-) -> None:
+def test_only_transient_failures_are_retried(error: Exception, kind: type[Exception]) -> None:
     """A store that is away or busy may come back; one that refuses will refuse again."""
     assert type(failure_of(error, "what")) is kind
 

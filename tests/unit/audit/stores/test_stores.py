@@ -39,7 +39,7 @@ def any_file_system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.usefixtures("any_file_system")
-def test_a_name_is_written_once(tmp_path: Path) -> None:
+def test_key_is_written_only_once(tmp_path: Path) -> None:
     """The second put of a name changes nothing and says so; no temporary file stays."""
     tier = FileStore(tmp_path)
 
@@ -93,7 +93,7 @@ FileStore(Path(sys.argv[1])).put_new("a/b", b"one")
 """
 
 
-def test_what_a_killed_writer_left_is_removed(tmp_path: Path) -> None:
+def test_leftovers_of_a_killed_writer_are_removed(tmp_path: Path) -> None:
     """Whoever ships the same again does it. Other hidden files are not ours."""
     folder = tmp_path / "a"
     folder.mkdir()
@@ -107,7 +107,9 @@ def test_what_a_killed_writer_left_is_removed(tmp_path: Path) -> None:
     assert sorted(path.name for path in folder.iterdir()) == [".theirs.tmp", "b"]
 
 
-def test_what_another_writes_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_of_an_active_writer_are_left_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """However long it takes: its file is locked."""
     tier, others = FileStore(tmp_path), FileStore(tmp_path)
     tier.put_new("a/first", b"")
@@ -140,7 +142,7 @@ def test_a_file_that_was_taken_for_a_leftover_is_made_anew(
     assert (tier.put_new("b", b"one"), tier.read("b")) == (True, b"one")
 
 
-def test_a_key_follows_the_address(tmp_path: Path) -> None:
+def test_store_url_ends_with_a_slash(tmp_path: Path) -> None:
     """Messages put a key behind it, so it ends with a slash, as a bucket's does."""
     assert [FileStore(path).url for path in (tmp_path, Path("/"))] == [
         f"file://{tmp_path}/",
@@ -149,7 +151,7 @@ def test_a_key_follows_the_address(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("any_file_system")
-def test_of_many_at_once_one_writes(tmp_path: Path) -> None:
+def test_one_of_many_concurrent_writers_wins(tmp_path: Path) -> None:
     """Whoever comes first has written it whole; the others are told."""
     tier, start = FileStore(tmp_path), Barrier(8)
     results: list[tuple[bool, bytes]] = []
@@ -167,7 +169,7 @@ def test_of_many_at_once_one_writes(tmp_path: Path) -> None:
     assert [data for created, data in results if created] == [tier.read("a/b")]
 
 
-def test_a_listing_is_by_prefix_and_behind(tmp_path: Path) -> None:
+def test_list_filters_by_prefix_and_start_key(tmp_path: Path) -> None:
     """Keys come in order, with their sizes; a prefix may end in the middle of a name."""
     tier = FileStore(tmp_path)
     for key in ("r/d=1/b", "r/d=1/a", "r/d=2/a", "x"):
@@ -217,7 +219,7 @@ def test_a_folder_that_may_not_be_read_is_not_empty(
 
 
 @pytest.mark.parametrize("below", ["r", "r/d=1/a"])
-def test_what_may_not_be_looked_at_is_not_missing(
+def test_permission_error_is_not_treated_as_missing(
     below: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Since Python 3.14 `Path.is_dir` and `is_file` answer no to every error."""
@@ -229,7 +231,7 @@ def test_what_may_not_be_looked_at_is_not_missing(
         list(tier.list("r/"))
 
 
-def test_a_part_is_read(tmp_path: Path) -> None:
+def test_byte_range_is_read(tmp_path: Path) -> None:
     """From an offset, so many bytes; what is not there is FileNotFoundError."""
     tier = FileStore(tmp_path)
     tier.put_new("a", b"0123456789")
@@ -256,7 +258,7 @@ def test_addresses(url: str, place: Place) -> None:
 @pytest.mark.parametrize(
     "url", ["", "bucket/a", "s3://", "file://host/a", "http://x/y", "s3://b/a?c"]
 )
-def test_what_is_no_address_is_refused_with_what_is_allowed(url: str) -> None:
+def test_invalid_address_is_refused_with_the_allowed_forms(url: str) -> None:
     """The message says the two forms, or what must not be in one."""
     with pytest.raises(
         BadStoreLocation, match=r"s3://BUCKET/PREFIX or file:///|cannot contain \? or #"
@@ -277,7 +279,7 @@ _others = st.lists(
     days=st.lists(st.integers(1, 999), unique=True, max_size=4).map(sorted),
     expire=st.sampled_from((0, 5_000)),
 )
-def test_setting_rules_twice_is_setting_them_once(
+def test_setting_rules_is_idempotent(
     others: list[dict[str, Any]], days: list[int], expire: int
 ) -> None:
     """Other rules stay as they are and in their places; ours is there once."""
@@ -294,7 +296,7 @@ def test_setting_rules_twice_is_setting_them_once(
 @pytest.mark.parametrize(
     ("days", "expire"), [([90, 30], 0), ([30, 30], 0), ([30, 90], 90), ([30], 10)]
 )
-def test_steps_that_no_store_takes_are_refused(days: list[int], expire: int) -> None:
+def test_lifecycle_ages_must_increase(days: list[int], expire: int) -> None:
     """A class comes later than the one before, and the end after all of them."""
     with pytest.raises(BadAge, match="days"):
         parse_ages([f"{d}:STANDARD_IA" for d in days], expire, "")

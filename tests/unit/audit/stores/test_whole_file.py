@@ -18,7 +18,7 @@ def write_half(path: Path) -> None:
         raise OSError("full")
 
 
-def test_what_fails_midway_leaves_the_old_one(tmp_path: Path) -> None:
+def test_failed_write_keeps_the_old_file(tmp_path: Path) -> None:
     """Nobody finds half a file, nor one under another name."""
     path = tmp_path / "report.html"
     path.write_bytes(b"yesterday's")
@@ -29,7 +29,7 @@ def test_what_fails_midway_leaves_the_old_one(tmp_path: Path) -> None:
     assert {p.name: p.read_bytes() for p in tmp_path.iterdir()} == {"report.html": b"yesterday's"}
 
 
-def test_a_report_takes_the_place_of_the_one_before(tmp_path: Path) -> None:
+def test_report_replaces_the_previous_file(tmp_path: Path) -> None:
     """Who has the old page open reads on in it: it is not emptied and written over."""
     node(tmp_path / "audit")
     page = tmp_path / "report.html"
@@ -43,7 +43,7 @@ def test_a_report_takes_the_place_of_the_one_before(tmp_path: Path) -> None:
     assert (result.exit_code, old, b"<html" in page.read_bytes()) == (0, b"yesterday's", True)
 
 
-def test_a_link_stays_one(tmp_path: Path) -> None:
+def test_symlink_is_preserved(tmp_path: Path) -> None:
     """An anchor file may be a link to where it is safe: what is noted must go there."""
     there, link = tmp_path / "elsewhere", tmp_path / "anchor"
     there.write_bytes(b"old")

@@ -65,7 +65,7 @@ def without_position(row: dict[str, Any]) -> dict[str, Any]:
     ],
     ids=" ".join,
 )
-def test_the_last_that_fit_are_those_of_a_query(data: Path, flags: tuple[str, ...]) -> None:
+def test_tail_matches_the_end_of_a_query(data: Path, flags: tuple[str, ...]) -> None:
     """Each flag means what it does there, and -n counts what fits."""
     output = run("query", "--data", data, "--format", "jsonl", *flags).stdout
     asked = [without_position(json.loads(line)) for line in output.splitlines()]
@@ -78,7 +78,7 @@ def test_the_last_that_fit_are_those_of_a_query(data: Path, flags: tuple[str, ..
     assert 0 < len(asked) < len(whole)
 
 
-def test_json_is_what_it_prints_anyway(data: Path) -> None:
+def test_json_flag_does_not_change_tail_output(data: Path) -> None:
     """`--json` is taken, and changes nothing; a query with it is an array."""
     array = json.loads(run("query", "--data", data, "--json", "--operation", "expire").stdout)
 
@@ -86,14 +86,14 @@ def test_json_is_what_it_prints_anyway(data: Path) -> None:
     assert [*map(without_position, array)] == tail(data, "-n", "100000", "--operation", "expire")
 
 
-def test_timers_that_did_nothing_can_be_asked_for(data: Path) -> None:
+def test_all_flag_includes_no_op_expiries(data: Path) -> None:
     """Their records stand on the disk, and only --all has them."""
     rows = tail(data, "--all", "-n", "5", "--operation", "expire_lock")
 
     assert {row["operation"] for row in rows} == {"expire_lock"}
 
 
-def test_silent_nodes_share_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_silent_nodes_share_the_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are asked at the same time: three take one timeout, not one each, and each is named."""
     silent = ["a:1", "b:1", "c:1"]
     asked: list[str] = []
@@ -172,7 +172,7 @@ def test_silent_nodes_take_one_timeout_together(
     )
 
 
-def test_nodes_of_two_clusters_are_not_one_audit(recorders: dict[str, Recorder]) -> None:
+def test_nodes_of_different_clusters_are_refused(recorders: dict[str, Recorder]) -> None:
     """Each would fill in what the other does not have: a history of locks that never met."""
     addresses = list(recorders)
     for address, cluster in zip(addresses, ("a" * 32, "b" * 32), strict=True):
@@ -222,7 +222,7 @@ def flip(file: Path, offset: int) -> None:
     file.write_bytes(content)
 
 
-def test_what_the_segment_under_way_lost_is_said(stopped: Path) -> None:
+def test_loss_in_the_open_segment_is_reported(stopped: Path) -> None:
     """A block that cannot be read leaves a hole: it is named on stderr, where the answer reaches back to it."""
     whole = tail(stopped, "-n", "100000")
     quiet = run("tail", "--data", stopped, "-n", "100000").stderr
@@ -237,7 +237,7 @@ def test_what_the_segment_under_way_lost_is_said(stopped: Path) -> None:
     assert "the records 21 to 34 are missing" in found.stderr
 
 
-def test_a_hole_in_the_first_segment_is_one_too(stopped: Path) -> None:
+def test_gap_in_the_first_segment_is_reported(stopped: Path) -> None:
     """Where no segment is finished yet, the one under way says where the records begin."""
     disk = sim_disk()
     log = audit_on(disk)
@@ -255,7 +255,7 @@ def test_a_hole_in_the_first_segment_is_one_too(stopped: Path) -> None:
     assert "the records 1 to 12 are missing" in asked.stderr
 
 
-def test_records_that_were_not_in_a_full_block_yet_are_missed(stopped: Path) -> None:
+def test_lost_partial_block_is_reported_missing(stopped: Path) -> None:
     """The newest records stand in a file of their own. When it is damaged, nobody knows how many they were."""
     flip(stopped / "audit" / "audit.pending", 100)
 
@@ -269,7 +269,9 @@ def test_records_that_were_not_in_a_full_block_yet_are_missed(stopped: Path) -> 
         ("audit.pending", 100, "the records from 35 on are"),
     ],
 )
-def test_a_query_says_it_too(stopped: Path, file: str, offset: int, says: str) -> None:
+def test_query_report_and_sql_warn_of_lost_records(
+    stopped: Path, file: str, offset: int, says: str
+) -> None:
     """Whoever asks for anything on that disk must not take what is lost for what never was."""
     flip(stopped / "audit" / file, offset)
 
@@ -279,7 +281,7 @@ def test_a_query_says_it_too(stopped: Path, file: str, offset: int, says: str) -
     assert [(one.exit_code, says in one.stderr) for one in found] == [(0, True)] * 3
 
 
-def test_verify_fails_for_a_hole_in_the_segment_under_way(stopped: Path) -> None:
+def test_verify_fails_for_a_gap_in_the_open_segment(stopped: Path) -> None:
     """It names file and offset, and says what is missing."""
     whole = run("verify", "--data", stopped)
     flip(stopped / "audit" / OPEN, HEADER_SIZE + 30)

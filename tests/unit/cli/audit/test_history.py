@@ -53,7 +53,7 @@ def lines(data: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in query(data, "--format", "jsonl").stdout.splitlines()]
 
 
-def test_every_form_has_the_same_records(data: Path, tmp_path: Path) -> None:
+def test_every_format_has_the_same_records(data: Path, tmp_path: Path) -> None:
     """An array, lines, CSV and Parquet of the same question say the same; so does the table, in columns."""
     expected = lines(data)
     array = json.loads(query(data, "--format", "json").stdout)
@@ -77,7 +77,7 @@ def test_every_form_has_the_same_records(data: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("since", ["600000d", "0500-01-01", "0001-01-01T12:00:00+12:00"])
-def test_since_long_ago_is_all_of_it(data: Path, since: str) -> None:
+def test_early_since_returns_all_records(data: Path, since: str) -> None:
     """Times are compared as texts: one of the year 500 came behind all others."""
     assert query(data, "--since", since).stdout == query(data).stdout
 
@@ -92,7 +92,7 @@ def test_since_long_ago_is_all_of_it(data: Path, since: str) -> None:
         ("audit", "query", "--since", "0001-01-01T00:00:00+05:00"),
     ],
 )
-def test_what_no_record_can_have_is_a_wrong_value(data: Path, arguments: tuple[str, ...]) -> None:
+def test_impossible_filter_is_a_usage_error(data: Path, arguments: tuple[str, ...]) -> None:
     """A name that was no UTF-8 on the command line, and a moment before the first year."""
     result = run(*arguments, "--data", data)
 
@@ -105,7 +105,7 @@ def test_what_no_record_can_have_is_a_wrong_value(data: Path, arguments: tuple[s
     )
 
 
-def test_nothing_is_an_empty_array(data: Path) -> None:
+def test_no_match_is_an_empty_json_array(data: Path) -> None:
     """A question that nothing fits is whole JSON, and no error."""
     result = query(data, "--format", "json", "--resource", "nobody")
 
@@ -159,7 +159,7 @@ def test_a_segment_that_may_not_be_read_is_named(
 
 
 @pytest.mark.parametrize("pattern", ["audit", "audit/*.seg"])
-def test_an_audit_that_may_not_be_looked_at_is_not_missing(
+def test_unreadable_audit_is_not_reported_as_missing(
     pattern: str, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node's directory is its user's: who forgets `sudo` is told that."""
@@ -171,7 +171,7 @@ def test_an_audit_that_may_not_be_looked_at_is_not_missing(
     assert (result.exit_code, result.stderr) == (1, f"raftlock: {closed}: Permission denied\n")
 
 
-def test_records_that_are_nowhere_are_named(data: Path) -> None:
+def test_missing_records_are_reported(data: Path) -> None:
     """A segment that somebody removed makes no answer look whole."""
     name = sorted((data / "audit").iterdir())[3]
     name.unlink()
@@ -184,7 +184,7 @@ def test_records_that_are_nowhere_are_named(data: Path) -> None:
     assert json.loads(report.stdout)["missing"] == [{"first": first, "last": last}]
 
 
-def test_a_story_in_both_forms(data: Path) -> None:
+def test_history_in_text_and_json(data: Path) -> None:
     """Text has a line for each chapter of JSON; an unknown lock ends with 3."""
     text = run("history", "a", "--data", data)
     told = json.loads(run("history", "a", "--data", data, "--format", "json").stdout)
@@ -218,7 +218,7 @@ def test_a_report_of_silent_nodes_is_one_object() -> None:
     assert (result.exit_code, json.loads(result.stdout)["records"]) == (69, 0)
 
 
-def test_silent_nodes_are_no_empty_report(tmp_path: Path) -> None:
+def test_silent_nodes_do_not_give_an_empty_report(tmp_path: Path) -> None:
     """Nothing is said of records, and yesterday's page stays; what a store told is shown all the same."""
     node(tmp_path / "data" / "audit")
     url, page = (tmp_path / "store").as_uri(), tmp_path / "page.html"
@@ -244,7 +244,7 @@ def test_silent_nodes_are_no_empty_report(tmp_path: Path) -> None:
         ((), {"RAFTLOCK_DATA_DIR": "D", "RAFTLOCK_ENDPOINTS": "N"}, False),
     ],
 )
-def test_disks_or_nodes(
+def test_flags_and_variables_select_disks_or_nodes(
     data: Path,
     monkeypatch: pytest.MonkeyPatch,
     flags: tuple[str, ...],
@@ -269,7 +269,7 @@ def test_disks_or_nodes(
     assert [story.exit_code, last.exit_code] == ([69, 69] if asks_nodes else [0, 0])
 
 
-def test_what_was_shipped_is_asked_alone(
+def test_from_flag_ignores_the_data_dir_variable(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An image sets RAFTLOCK_DATA_DIR: beside --from it does not count, whatever is there."""
@@ -305,7 +305,7 @@ def test_clusters_are_not_mixed(data: Path, tmp_path: Path) -> None:
     )
 
 
-def test_all_timers_are_on_the_disk_only(data: Path) -> None:
+def test_all_flag_requires_a_data_directory(data: Path) -> None:
     """Nodes do not tell what had no effect: the flag says what it needs."""
     on_disk = run("audit", "tail", "--all", "--data", data)
     asked = run("audit", "tail", "--all", "--endpoints", "127.0.0.1:9")
@@ -363,7 +363,7 @@ def test_a_hold_with_many_changes_shows_the_first_and_last_and_counts_the_rest()
     assert f"{100 - CHANGES_MAX} more changes" in in_words(hold)
 
 
-def test_a_force_that_is_under_way_is_told() -> None:
+def test_pending_force_release_is_shown() -> None:
     """A hold that was forced at its expiry goes on until then: who did it, and what for, is said at once."""
     force = Force(time=AT.format(3), by="root", address="a:1", reason="INC-1", when="at_expiry")
     held = Holding(token=9, owner="w", since=AT.format(1), forcings=[force])
@@ -381,7 +381,7 @@ def test_a_force_that_is_under_way_is_told() -> None:
     ("since", "until"),
     [("1h", "2h"), ("1h", "1h"), ("2026-11-25", "2026-11-25"), ("2026-11-25", "2026-11-24")],
 )
-def test_a_time_without_a_moment_is_refused(
+def test_until_not_later_than_since_is_refused(
     data: Path, command: tuple[str, ...], since: str, until: str
 ) -> None:
     """Its answer would be that nothing happened: who asks about one day must name the next as its end."""
@@ -429,7 +429,7 @@ def test_nothing_recorded_names_the_time_as_it_was_understood(data: Path) -> Non
         ({"operation": "acquire", "ttl_ms": 5_000, "address": "a:1"}, "address a:1"),
     ],
 )
-def test_the_table_has_what_a_record_is_about(row: dict[str, Any], notes: str) -> None:
+def test_notes_column_shows_the_subject_of_a_record(row: dict[str, Any], notes: str) -> None:
     """By which name an administrator did it, of which node, and what was changed to what."""
     lines = io.BytesIO()
     Table(lines).write(row)
@@ -448,9 +448,7 @@ def test_the_table_stays_aligned_after_any_status(status: str) -> None:
     assert line.index("order:7") == head.index("resource")
 
 
-def test_a_store_that_knows_nothing_of_a_lock_is_not_all_there_is(
-    data: Path, tmp_path: Path
-) -> None:
+def test_empty_history_from_a_store_suggests_asking_the_nodes(data: Path, tmp_path: Path) -> None:
     """After an incident the records are with the nodes: a segment is shipped when its hour is over."""
     url = (tmp_path / "store").as_uri()
     run("audit", "ship", "--data", data, "--to", url, "--once", "--nice", 0)
@@ -464,7 +462,7 @@ def test_a_store_that_knows_nothing_of_a_lock_is_not_all_there_is(
     ]
 
 
-def test_what_is_told_of_a_name_can_be_told_apart() -> None:
+def test_control_characters_in_names_are_escaped() -> None:
     """A character that would move the cursor is shown as its escape, as by all commands: no two names look the same."""
     held = Holding(token=9, owner="a\x1b", since=AT.format(1))
     lines = io.BytesIO()
@@ -483,7 +481,7 @@ def test_a_release_from_elsewhere_is_told() -> None:
     assert "; released from another address, [::1]:5000; token" in in_words(other)
 
 
-def test_words() -> None:
+def test_holding_is_described_in_a_sentence() -> None:
     """Who, how long, why, who forced it and what for, how long it had waited, and how many were refused."""
     forced = Holding(
         token=9, owner="w", since=AT.format(1), until=AT.format(3.5), end="forced", waited_ms=40.0, refused=2,

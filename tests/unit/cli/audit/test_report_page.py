@@ -42,7 +42,7 @@ def test_every_table_has_as_many_rows_as_asked_for() -> None:
     assert rows == {2: 4, 17: 34}
 
 
-def test_what_is_rare_has_a_plot_of_its_own() -> None:
+def test_rare_outcomes_get_their_own_plot() -> None:
     """One forced release among grants is a line as high as its plot; what did not happen has none."""
     force = {"operation": "force_release", "resource": "order:1", "token": 1, "reason": "gone"}
 

@@ -46,7 +46,7 @@ def test_restore_changes_nothing_in_the_data_directory(data: Path) -> None:
     assert {p: p.stat().st_mtime_ns for p in data.rglob("*")} == before
 
 
-def test_where_nothing_can_be_saved_is_named(data: Path, tmp_path: Path) -> None:
+def test_unwritable_output_path_is_reported(data: Path, tmp_path: Path) -> None:
     """It is --out that is wrong, and not the node's directory, which is only read."""
     (tmp_path / "file").touch()
 
@@ -93,7 +93,7 @@ def test_diff_names_both_sides(data: Path) -> None:
         ),
     ],
 )
-def test_a_wrong_moment_says_what_is_allowed(
+def test_invalid_moment_error_lists_the_allowed_forms(
     data: Path, arguments: tuple[str, ...], code: int, says: str
 ) -> None:
     """The exit code and the words."""

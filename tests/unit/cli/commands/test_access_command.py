@@ -27,7 +27,7 @@ def test_the_line_of_a_new_key_works_in_a_file(tmp_path: Path, name: str) -> Non
     assert read_access(str(file)).owner_of(digest_of(made["key"])) == name.strip()
 
 
-def test_no_key_is_made_for_everybody() -> None:
+def test_key_for_the_wildcard_principal_is_refused() -> None:
     """No rule could name its owner alone."""
     result = access("key", "*")
 

@@ -76,7 +76,9 @@ def test_shards_beyond_the_last_port_are_refused(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_damaged_note_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_damaged_layout_file_is_reported(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """As a machine that lost power may leave it."""
     (tmp_path / LAYOUT_FILE).write_bytes(bytes(35))
     code, said = refusal(tmp_path, capsys, 3, 7401, [])
@@ -84,7 +86,7 @@ def test_a_damaged_note_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert (code, f"{tmp_path / LAYOUT_FILE} is damaged" in said) == (1, True)
 
 
-def test_the_same_ports_go_on_with_the_data(tmp_path: Path) -> None:
+def test_same_ports_reuse_the_data(tmp_path: Path) -> None:
     """A second run with the same flags has the directory again."""
     for _ in range(2):
         with claim(Layout(tmp_path, 3, 7401), []):
@@ -93,7 +95,7 @@ def test_the_same_ports_go_on_with_the_data(tmp_path: Path) -> None:
     assert (tmp_path / LAYOUT_FILE).read_text() == '{"nodes": 3, "base_port": 7401}'
 
 
-def test_a_port_in_use_is_named_and_leaves_no_note(
+def test_port_in_use_is_reported_and_no_layout_file_is_written(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The port is named with a way out; the empty directory is still anyone's, with other ports too."""
@@ -105,7 +107,7 @@ def test_a_port_in_use_is_named_and_leaves_no_note(
     assert (tmp_path / LAYOUT_FILE).read_text() == ""
 
 
-def test_the_last_line_of_a_log_is_what_a_node_said(tmp_path: Path) -> None:
+def test_last_log_line_gives_the_nodes_message(tmp_path: Path) -> None:
     """Of a long log the last line is found; of an empty one that it is empty."""
     log, empty = tmp_path / "a.log", tmp_path / "b.log"
     log.write_text("x" * 5_000 + '\n{"event": "failed", "why": "disk full"}\n')

@@ -41,7 +41,7 @@ async def test_a_long_log_is_waited_for(tmp_path: Path, monkeypatch: pytest.Monk
     assert [node.id for node in await cluster._wait_until_serving()] == [1]
 
 
-async def test_nodes_that_stand_still_are_given_up(
+async def test_dev_gives_up_on_nodes_without_progress(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """It ends, and says where the logs are."""

@@ -59,7 +59,7 @@ def test_the_exit_code_is_kept_when_nobody_answers_the_release(node: FakeNode) -
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a shell of another kind")
-def test_a_closed_stderr_keeps_no_command_from_running(node: FakeNode) -> None:
+def test_command_runs_with_stderr_closed(node: FakeNode) -> None:
     """As a daemon may start it: the command runs under its lock, and its exit code counts."""
     ours = f"{sys.executable} -m raftlock.cli.main lock job --endpoints {node.endpoint}"
     script = f"exec {ours} -- sh -c 'echo under $RAFTLOCK_RESOURCE; exit 5' 2>&-"
@@ -86,7 +86,7 @@ def test_the_command_gets_the_descriptors_that_were_given(node: FakeNode) -> Non
     assert (done.returncode, given, len(done.stdout.split())) == (0, b"given\n", 5)
 
 
-def test_a_release_without_an_answer_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unanswered_release_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     """It is no failure, but the next one may have to wait for the ttl."""
 
     class Unanswered:
@@ -103,7 +103,7 @@ def test_a_release_without_an_answer_is_told(capsys: pytest.CaptureFixture[str])
     )
 
 
-def test_a_command_that_obeys_when_its_lock_ends_did_not_succeed(node: FakeNode) -> None:
+def test_clean_exit_after_a_lost_lock_is_exit_code_70(node: FakeNode) -> None:
     """Asked to end before the deadline it exits 0, and that is 70: its lock was lost."""
     node.renewals = Status.ENDING
     process = lock(node, "trap 'exit 0' TERM; while :; do sleep 0.05; done", ttl="2s")
@@ -135,7 +135,7 @@ def test_a_command_that_windows_ended_has_its_own_code(monkeypatch: pytest.Monke
     assert codes == [0xC000013A - 2**32]
 
 
-def test_what_is_ignored_stays_ignored(node: FakeNode) -> None:
+def test_ignored_signals_stay_ignored(node: FakeNode) -> None:
     """Under nohup the command outlives a hangup, and a hangup is not passed on to it."""
     ignored = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
@@ -159,7 +159,7 @@ def test_an_acquire_that_is_ended_leaves_no_lock(node: FakeNode) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a shell of another kind")
-def test_a_token_for_a_closed_stdout_is_given_back(node: FakeNode) -> None:
+def test_lock_is_released_if_stdout_is_closed(node: FakeNode) -> None:
     """As one that a full disk does not take: nobody could release the lock before its ttl is over."""
     ours = f"{sys.executable} -m raftlock.cli.main acquire job --endpoints {node.endpoint}"
     done = subprocess.run(
@@ -237,7 +237,7 @@ def test_a_wrong_flag_is_a_usage_error(node: FakeNode, flags: str, problem: str)
     ("answer", "code", "is_silent"),
     [((Status.HELD, True, 0, "alice", 7, 0), 9, True), ((Status.ENDING, True, 0), 69, False)],
 )
-def test_only_another_holder_is_silenced(
+def test_quiet_suppresses_only_the_held_by_another_message(
     node: FakeNode, answer: tuple[Any, ...], code: int, is_silent: bool
 ) -> None:
     """A job that runs on no host because the cluster is unwell must not pass for one that ran elsewhere."""

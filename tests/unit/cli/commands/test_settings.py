@@ -110,14 +110,14 @@ def test_tls_before_the_command_holds_for_a_node(tmp_path: Path, command: str) -
     assert "/no/own.pem: No such file" in own.stderr
 
 
-def test_a_certificate_alone_is_no_tls() -> None:
+def test_certificate_without_a_ca_is_a_usage_error() -> None:
     """Without the nodes' signer a command would speak without TLS, whatever it was given to show."""
     result = CliRunner().invoke(main, ["--tls-cert", "c", "--tls-key", "k", "status"])
 
     assert (result.exit_code, "--tls-ca" in result.stderr) == (2, True)
 
 
-def test_the_help_says_that_a_number_s_default_is_0() -> None:
+def test_help_shows_a_numeric_default_of_0() -> None:
     """It said "none" of what 0 switches off, which may not be written there."""
     shown = " ".join(CliRunner().invoke(main, ["server", "--help"]).output.split())
 
@@ -126,7 +126,7 @@ def test_the_help_says_that_a_number_s_default_is_0() -> None:
 
 
 @pytest.mark.parametrize("command", ["server", "config check"])
-def test_a_node_that_would_let_anybody_in_does_not_start(tmp_path: Path, command: str) -> None:
+def test_unauthenticated_node_refuses_to_start(tmp_path: Path, command: str) -> None:
     """It exits with 2, which systemd does not restart, names the remedies, and creates nothing."""
     node = ["--node-id", "1", "--data-dir", str(tmp_path / "data"), "--client", "192.0.2.1:7401"]
 

@@ -59,7 +59,7 @@ def test_a_row_says_why_a_node_does_not_answer(answer: bytes | None, says: str) 
     assert values["nodes"][0]["problem"] == says
 
 
-def test_beside_a_cluster_a_node_without_one_is_to_be_added() -> None:
+def test_status_suggests_adding_a_node_that_has_no_cluster() -> None:
     """A member whose disk was emptied looks like that: bootstrapped, it would be a second cluster."""
     fields = (
         "address",
@@ -76,14 +76,14 @@ def test_beside_a_cluster_a_node_without_one_is_to_be_added() -> None:
     assert unstyle(table([FOLLOWER, lost])).endswith("no cluster yet: raftlock members add")
 
 
-def test_a_reset_says_what_a_close_says() -> None:
+def test_connection_reset_is_reported_like_a_close() -> None:
     """Which of the two it is depends on what was on its way."""
     reset = explain_failure(ConnectionResetError(104, "Connection reset by peer"), "h:1", 1.0)
 
     assert reset == CLOSED
 
 
-def test_a_refused_connection_is_told_as_such(nobody: str) -> None:
+def test_refused_connection_is_reported(nobody: str) -> None:
     """The system's word for it, without the number."""
     result = raftlock("status", "--endpoints", nobody)
 
@@ -120,7 +120,7 @@ def test_bootstrap_is_not_suggested_beside_a_member_without_a_leader() -> None:
     assert hint(f"a:1: {NO_CLUSTER}; b:1: {NO_LEADER}") == MAJORITY_HINT
 
 
-def test_who_gets_no_answer_is_sent_to_the_status(nobody: str) -> None:
+def test_timeout_error_suggests_the_status_command(nobody: str) -> None:
     """A full disk lets no new session in either, and then a command knows no more than that nobody served it."""
     result = raftlock("acquire", "x", "--endpoints", nobody, "--timeout", "100ms")
 

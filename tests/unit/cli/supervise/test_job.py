@@ -268,7 +268,7 @@ def test_the_lock_is_kept_while_the_rest_of_the_job_finishes(start: Start, node:
     assert len(node.seen(Op.RELEASE)) == 1
 
 
-def test_what_outlasts_the_grace_is_ended_and_named(start: Start) -> None:
+def test_processes_that_outlast_the_grace_are_killed_and_named(start: Start) -> None:
     """This one ignores SIGTERM. The command's exit code still counts."""
     process = start(f"trap '' TERM; sleep {LONG_S} & echo $!; exit 3", ttl="4s")
     pid = line(process)

@@ -19,7 +19,7 @@ from tests.unit.client.scripted import (
 # L8
 
 
-def test_a_shorter_ttl_counts_from_its_sending() -> None:
+def test_shorter_ttl_counts_from_the_send_time() -> None:
     """The server may apply it at once: the client counts with it before any answer (L8)."""
     client = Scripted()
     handle = client.hold(ttl_ms=60_000)
@@ -41,7 +41,7 @@ def test_a_shorter_ttl_never_extends() -> None:
     assert client.deadline(handle) == 3 * SECOND - 35_000
 
 
-def test_a_longer_ttl_counts_when_it_is_answered() -> None:
+def test_longer_ttl_applies_once_acknowledged() -> None:
     """Until then the lock has the ttl that it had; then it counts from the sending of the change."""
     client = Scripted()
     handle = client.hold(ttl_ms=6_000)
@@ -61,7 +61,7 @@ def test_a_longer_ttl_counts_when_it_is_answered() -> None:
     )
 
 
-def test_a_change_that_was_applied_by_an_earlier_attempt_re_arms_nothing() -> None:
+def test_ttl_change_applied_by_an_earlier_attempt_keeps_the_deadline() -> None:
     """HELD with the wanted ttl: the retry finds its own change done, at a time that is not known."""
     client = Scripted()
     handle = client.hold(ttl_ms=6_000)
@@ -120,7 +120,7 @@ def test_a_refused_ttl_does_not_outweigh_a_shorter_one_under_way() -> None:
     assert client.deadline(handle) == SECOND - 15_000
 
 
-def test_a_change_that_was_never_asked_leaves_the_lease_as_it_was(
+def test_unsent_ttl_change_leaves_the_lease_unchanged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A client with too much under way sends nothing: the shorter ttl can take no effect, and must not count for good."""
@@ -136,7 +136,7 @@ def test_a_change_that_was_never_asked_leaves_the_lease_as_it_was(
 
 
 @pytest.mark.parametrize(("connected", "expected"), [(True, OutcomeUnknown), (False, Unavailable)])
-def test_a_change_that_nobody_answers_ends_in_time(connected: bool, expected: type) -> None:
+def test_unanswered_ttl_change_times_out(connected: bool, expected: type) -> None:
     """It may have been done when it was sent, and was not when no node could be reached."""
     client = Scripted()
     handle = client.hold(ttl_ms=60_000)
@@ -182,7 +182,7 @@ def test_a_change_without_an_answer_counts_until_a_later_one_was_made() -> None:
 
 
 @pytest.mark.parametrize(("rev", "ttl_ms"), [(1, 2_000), (9, 60_000)], ids=["not made", "made"])
-def test_a_renewal_says_what_became_of_a_change_without_an_answer(rev: int, ttl_ms: int) -> None:
+def test_renewal_resolves_an_unanswered_ttl_change(rev: int, ttl_ms: int) -> None:
     """Its item has the lease's rev and ttl: a longer ttl that was made after all counts from then on."""
     client = Scripted()
     handle = client.hold(ttl_ms=2_000)
@@ -194,7 +194,7 @@ def test_a_renewal_says_what_became_of_a_change_without_an_answer(rev: int, ttl_
 
 
 @pytest.mark.parametrize("release", [True, False], ids=["release", "get"])
-def test_what_no_node_took_was_not_done(release: bool) -> None:
+def test_request_that_no_node_accepted_has_no_effect(release: bool) -> None:
     """NO_QUORUM and OVERLOADED say so of their attempt: where all had such an answer the outcome is known (R4)."""
     client = Scripted()
     results: list[Any] = []
@@ -221,7 +221,7 @@ def test_what_no_node_took_was_not_done(release: bool) -> None:
 # release
 
 
-def test_a_release_is_asked_until_it_is_answered() -> None:
+def test_release_is_retried_until_answered() -> None:
     """No answer in time: it is sent again (guarantee 7)."""
     client = Scripted()
     handle = client.hold(ttl_ms=60_000)

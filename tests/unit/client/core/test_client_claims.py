@@ -157,7 +157,7 @@ def test_a_renewal_tells_who_forced_the_holder_out(item):
     assert str(handle.forcing) == "force-released by 'alice' at 10.0.0.9:5: 'stuck'"
 
 
-def test_a_forcing_whose_event_was_missed_is_asked_for():
+def test_missed_force_release_event_is_fetched():
     client = Scripted()
     forced, kept = client.hold(100), client.hold(101, resource="s")
     client.wait(4 * SECOND)

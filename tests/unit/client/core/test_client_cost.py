@@ -15,7 +15,7 @@ from tests.unit.replica.simulated import run
 pytestmark = pytest.mark.usefixtures("loop_time")
 
 
-def test_what_tasks_ask_at_the_same_time_is_sent_together() -> None:
+def test_concurrent_requests_share_a_frame() -> None:
     """One write for the acquires of a turn of the loop, and one for their releases."""
     counts: list[int] = []
     send = Connection.send

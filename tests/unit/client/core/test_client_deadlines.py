@@ -76,7 +76,7 @@ def test_an_acquire_of_one_attempt_renews_after_a_third_of_its_ttl() -> None:
     assert (before, client.ops()) == ([], [Op.RENEW])
 
 
-def test_a_recorded_grant_past_its_deadline_is_renewed_before_it_is_believed() -> None:
+def test_replayed_grant_past_its_deadline_is_renewed_before_use() -> None:
     """An OK that comes after first + ttl - margin makes a handle only when a renewal says that it is still held."""
     client = Scripted()
     client.hold(resource="warm")
@@ -150,7 +150,7 @@ def test_over_a_new_connection_only_what_is_held_is_renewed() -> None:
     assert (before, client.take(Op.RENEW)[2]) == ([("short", 100), ("long", 101)], [("long", 101)])
 
 
-def test_an_older_renewal_takes_nothing_back() -> None:
+def test_older_renewal_does_not_shorten_the_deadline() -> None:
     """The deadline only grows by renewals."""
     client = Scripted()
     handle = client.hold(ttl_ms=6_000)
@@ -179,7 +179,7 @@ def test_a_renewal_without_an_outcome_is_repeated_soon(item: tuple[int, ...]) ->
 
 
 @pytest.mark.parametrize("whole", [True, False], ids=["the request", "its item"])
-def test_renewals_that_nobody_takes_become_fewer(whole: bool) -> None:
+def test_refused_renewals_back_off(whole: bool) -> None:
     """All clients of a cluster without a leader ask again: each pause is twice the last, until one has an outcome."""
     client = Scripted()
     client.hold(ttl_ms=60_000)
@@ -305,7 +305,7 @@ def test_a_release_after_the_deadline_is_of_a_lost_lock() -> None:
     )
 
 
-def test_what_the_server_ended_is_not_released() -> None:
+def test_lock_ended_by_the_server_is_not_released() -> None:
     """A lock that the server says is not held has nothing to release."""
     client = Scripted()
     handle = client.hold(ttl_ms=1_000)

@@ -70,7 +70,7 @@ def cost(client: Scripted, work: Callable[[Scripted], None]) -> int:
 
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK.keys())
 @pytest.mark.parametrize("ttl_ms", [0, DAY_MS], ids=["in the session", "with leases of their own"])
-def test_what_a_client_does_costs_no_more_for_the_locks_that_it_holds(
+def test_cost_is_independent_of_the_number_of_held_locks(
     work: Callable[[Scripted], None], ttl_ms: int
 ) -> None:
     """Three thousand idle locks cost what ten cost: nothing."""
@@ -82,7 +82,7 @@ def test_what_a_client_does_costs_no_more_for_the_locks_that_it_holds(
 
 
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK.keys())
-def test_what_a_client_does_costs_no_more_for_the_locks_that_it_waits_for(
+def test_cost_is_independent_of_the_number_of_waits(
     work: Callable[[Scripted], None],
 ) -> None:
     """Three thousand acquires in their queues, each in a slot of the session, cost what ten cost."""

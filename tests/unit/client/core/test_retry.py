@@ -20,7 +20,7 @@ def asking_at_zero() -> Calls:
     return asking
 
 
-def test_a_connection_that_brings_nothing_is_silent() -> None:
+def test_connection_without_input_is_silent() -> None:
     """An attempt that timed out, with nothing heard since it was sent, makes the connection silent."""
     asking = asking_at_zero()
     asking.tick(ATTEMPT_TIMEOUT_US - 1)
@@ -30,7 +30,7 @@ def test_a_connection_that_brings_nothing_is_silent() -> None:
     assert (before, asking.silent) == (False, True)
 
 
-def test_a_connection_that_brings_other_things_is_slow_but_not_silent() -> None:
+def test_connection_with_other_input_is_slow_but_not_silent() -> None:
     """An overloaded node that answers others is not left: attaching elsewhere would add to its load."""
     asking = asking_at_zero()
     asking.heard(1)
@@ -39,7 +39,7 @@ def test_a_connection_that_brings_other_things_is_slow_but_not_silent() -> None:
     assert asking.silent is False
 
 
-def test_silence_counts_from_the_last_word_or_the_oldest_attempt() -> None:
+def test_silence_counts_from_the_last_input_or_the_oldest_attempt() -> None:
     """Whatever was heard ends it; while nothing is asked there is none."""
     asking = asking_at_zero()
     asking.start(Call(build=lambda i: (12, i, "y", False), on_answer=lambda *_: True), 50)
@@ -52,7 +52,7 @@ def test_silence_counts_from_the_last_word_or_the_oldest_attempt() -> None:
     assert asking.silence_us(1_000_000) == 0
 
 
-def test_a_probe_is_an_attempt_of_nobody() -> None:
+def test_probe_belongs_to_no_request() -> None:
     """Its answer counts as a word that was heard, and is nobody's answer."""
     asking = asking_at_zero()
     asking.outbox.clear()
@@ -72,7 +72,7 @@ def test_the_next_connection_begins_with_a_clean_record() -> None:
     assert asking.silent is False
 
 
-def test_what_names_a_session_goes_out_as_soon_as_the_connection_carries_it() -> None:
+def test_session_requests_are_sent_once_the_session_is_attached() -> None:
     """Over a new connection nothing is asked in a session's name before it is attached, and then at once."""
     client = Scripted()
     client.want()
@@ -96,7 +96,9 @@ def test_what_names_a_session_goes_out_as_soon_as_the_connection_carries_it() ->
     ],
     ids=["overloaded", "no leader"],
 )
-def test_a_wait_in_vain_says_what_the_cluster_lacked(refusal: tuple[Any, ...], why: str) -> None:
+def test_timeout_reports_why_the_cluster_was_unavailable(
+    refusal: tuple[Any, ...], why: str
+) -> None:
     """TIMEOUT alone would send people looking for a holder that is not there."""
     client = Scripted()
     wanted = client.want(limit_us=client.now_us + SECOND)

@@ -88,7 +88,7 @@ def node():
     return node
 
 
-def test_it_resumes_after_what_it_received_even_if_that_is_not_taken_yet(node):
+def test_watch_resumes_after_received_but_unconsumed_changes(node):
     node.event(granted(6), granted(7), index=7)
     first = node.watch.take()
     old_number = node.number
@@ -133,7 +133,7 @@ def test_a_full_backlog_asks_for_nothing_until_it_is_taken(node):
     assert node.answer() == ("c", 9_000, 1)
 
 
-def test_a_silent_node_is_left_and_a_quiet_one_is_not(node):
+def test_watch_leaves_a_dead_node_but_not_an_idle_one(node):
     assert not node.wait(SILENCE_US - 1)
     node.event(index=6)
     assert not node.wait(SILENCE_US - 1)
@@ -219,7 +219,7 @@ def test_an_offer_is_no_leader_until_it_is_taken_up():
     assert seen == [None, first, second, None]
 
 
-def test_a_reset_is_news_only_if_the_leader_has_changed():
+def test_reset_is_reported_only_if_the_leader_changed():
     again = (RESET, term("holder", 1), SYNCED)
 
     assert leaders(*again, *again, RESET, SYNCED) == [Leader(value="v", owner="me", token=1), None]

@@ -76,7 +76,7 @@ def test_a_node_that_was_stopped_is_left_soon(hello_s: float) -> None:
 
 
 @pytest.mark.parametrize(("hello_s", "most_s"), [(STOPPED_S, 0.7), (0.8, 2.8)])
-def test_a_node_that_takes_a_call_and_says_nothing_is_not_waited_for_long(
+def test_node_that_accepts_but_never_answers_times_out_quickly(
     hello_s: float, most_s: float
 ) -> None:
     """A stopped leader does, and there is another node; where all are far away each gets more time in the next round."""

@@ -64,7 +64,7 @@ def test_each_change_has_the_cursor_of_all_shards():
     ]
 
 
-def test_changes_while_another_shard_starts_anew_become_holders():
+def test_changes_during_another_shards_reset_become_holders():
     merger = Merger([Cursor("a", 1, 0), Cursor("b", 1, 0)])
 
     assert add(merger, "a", 5, "reset", "holder stale", "synced") == ([], [1])

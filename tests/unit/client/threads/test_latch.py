@@ -52,7 +52,7 @@ def test_an_interrupted_wait_holds_up_nobody() -> None:
     assert stuck == []
 
 
-def test_all_who_wait_go_on() -> None:
+def test_set_wakes_all_waiters() -> None:
     """Those who came before it was set, and those who come after; who has no time left hears that it is not set."""
     latch = Latch()
     waited: list[bool] = [latch.wait(0), latch.wait(-1), latch.wait(0.001)]

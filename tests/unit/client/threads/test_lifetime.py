@@ -188,7 +188,7 @@ def test_a_pool_worker_gets_a_client_of_its_own(node: FakeNode) -> None:
     assert len({request[6] for request in node.seen(Op.ACQUIRE)}) == 2
 
 
-def test_what_cannot_be_sent_to_a_worker_says_what_can(node: FakeNode) -> None:
+def test_unpicklable_object_error_names_the_alternative(node: FakeNode) -> None:
     """A TLS context can be given as a function that makes it."""
     with Client(node.endpoint) as client, client.lock("a") as lock:
         for value, advice in (

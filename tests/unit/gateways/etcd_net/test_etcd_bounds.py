@@ -102,7 +102,7 @@ async def test_a_connection_whose_window_ngh2_has_lost_is_closed(toys, monkeypat
     assert await is_closed(client)
 
 
-async def test_an_endless_stream_holds_nothing(toys):
+async def test_endless_stream_uses_bounded_memory(toys):
     client = await toys.http2()
     padded = prefixed(pb.PutRequest(value=bytes(1_000)))
     stream = client.begin("/toy/Keep", padded * 1_000, end=False)
@@ -237,7 +237,7 @@ async def test_bytes_that_are_not_http_get_an_error_that_does_not_quote_them(toy
 
 
 @pytest.mark.parametrize("version", [1, 2])
-async def test_damaged_conversations_leave_nothing_behind(toys, caplog, version):
+async def test_corrupted_connections_leak_nothing(toys, caplog, version):
     """The fixture checks that no memory and no call is left."""
     recorder = await (toys.http1() if version == 1 else toys.http2())
     written = bytearray()

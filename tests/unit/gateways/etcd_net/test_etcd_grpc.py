@@ -186,7 +186,7 @@ async def test_stopping_answers_unavailable_after_the_cleanup(toys, channel):
     assert await outcome(call) == ("UNAVAILABLE", "etcdserver: server stopped")
 
 
-async def test_the_goodbye_of_gos_client_is_not_a_warning(toys):
+async def test_go_clients_goaway_is_not_a_warning(toys):
     client = await toys.http2()
     assert await client.works()
 

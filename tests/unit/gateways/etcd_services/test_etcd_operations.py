@@ -78,7 +78,7 @@ ACCEPTED = {
 
 @pytest.mark.parametrize("case", REFUSED)
 @pytest.mark.parametrize("path", ["success", "failure"])
-def test_what_is_refused(case, path):
+def test_invalid_requests_are_refused(case, path):
     operations, failure = REFUSED[case]
     with pytest.raises(RpcError) as raised:
         CheckedTxn(pb.TxnRequest(**{path: operations}))

@@ -21,7 +21,7 @@ def test_a_free_resource_is_granted(log: Log) -> None:
     )
 
 
-def test_a_grant_keeps_all_that_was_asked(log: Log) -> None:
+def test_grant_stores_all_requested_fields(log: Log) -> None:
     """A lock keeps its key, owner, times, metadata, principal and address."""
     session = log.open()
     log.acquire(session, "r", slot=4, n=9, metadata={"a": "b"}, principal="ops")
@@ -173,7 +173,7 @@ def test_the_same_n_repeats_a_grant(log: Log) -> None:
     assert (answer, log.effects) == (first, {})
 
 
-def test_a_repeated_grant_says_the_rev_of_now(log: Log) -> None:
+def test_repeated_grant_returns_the_current_rev(log: Log) -> None:
     """After a change of the ttl the repeated acquire shows the lease's new rev, for the asked content."""
     session = log.open()
     log.acquire(session, "r")
@@ -225,7 +225,7 @@ def test_the_same_n_repeats_a_refusal(log: Log) -> None:
     assert (answer, log.token("r")) == (first, 0)
 
 
-def test_the_same_n_of_a_waiter_is_queued_still(log: Log) -> None:
+def test_retry_of_a_waiter_is_still_queued(log: Log) -> None:
     """A waiter that asks again waits once."""
     session, other = log.open(), log.open()
     log.acquire(session, "r")
@@ -240,7 +240,7 @@ def test_the_same_n_of_a_waiter_is_queued_still(log: Log) -> None:
     )
 
 
-def test_the_same_n_of_an_offer_is_offered_for_ever(log: Log) -> None:
+def test_retry_of_an_offer_always_answers_offered(log: Log) -> None:
     """The outcome of an acquire that had to wait is OFFERED, before and after it is taken up (L10)."""
     session, other = log.open(), log.open()
     log.acquire(session, "r")
@@ -274,7 +274,7 @@ def test_the_same_n_of_a_grant_that_ended_is_not_held(log: Log) -> None:
     )
 
 
-def test_the_same_n_of_a_lock_cut_out_of_its_session_is_ending(log: Log) -> None:
+def test_retry_of_a_detached_lock_answers_ending(log: Log) -> None:
     """An acquire whose lock was cut out of its session meanwhile makes no handle (R2, L9)."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
@@ -285,7 +285,7 @@ def test_the_same_n_of_a_lock_cut_out_of_its_session_is_ending(log: Log) -> None
     assert answer == (ID, Status.ENDING, True, 1, 1_001)
 
 
-def test_a_larger_n_leaves_the_grant_before(log: Log) -> None:
+def test_larger_n_keeps_the_previous_grant(log: Log) -> None:
     """A slot used again forgets its grant, which lives on by its token."""
     session = log.open()
     log.acquire(session, "r")
@@ -295,7 +295,7 @@ def test_a_larger_n_leaves_the_grant_before(log: Log) -> None:
     assert (answer, log.token("r")) == ((ID, Status.OK, True, 0, 1_002, 4), 1_001)
 
 
-def test_a_larger_n_takes_the_waiter_before_out(log: Log) -> None:
+def test_larger_n_removes_the_previous_waiter(log: Log) -> None:
     """An acquire that still waits in the slot is dropped: it must not be granted to nobody."""
     session, other = log.open(), log.open()
     log.acquire(session, "r")
@@ -326,7 +326,7 @@ def test_a_larger_n_for_the_same_resource_queues_at_the_end(log: Log) -> None:
 # locks of sessions that ended
 
 
-def test_an_acquire_takes_over_what_an_ended_session_held(log: Log) -> None:
+def test_acquire_takes_over_the_lock_of_an_ended_session(log: Log) -> None:
     """A lock of an ended session is nobody's: the acquire hands it on first and gets it."""
     dead, session = log.open(), log.open()
     log.acquire(dead, "r", ttl_ms=0)
@@ -340,7 +340,7 @@ def test_an_acquire_takes_over_what_an_ended_session_held(log: Log) -> None:
     )
 
 
-def test_an_acquire_meets_a_dead_lock_with_a_waiter(log: Log) -> None:
+def test_waiter_gets_an_ended_sessions_lock_before_a_new_acquire(log: Log) -> None:
     """The waiter comes first: it gets the lock, and the acquire gets HELD by it."""
     dead, waiter, session = log.open(), log.open(), log.open()
     log.acquire(dead, "r", ttl_ms=0)
@@ -374,7 +374,7 @@ def test_a_lease_of_its_own_outlives_its_session(log: Log) -> None:
 # several requests in one entry
 
 
-def test_an_entry_of_several_groups_is_answered_in_its_shape(log: Log) -> None:
+def test_answers_mirror_the_groups_of_an_entry(log: Log) -> None:
     """Answers are parallel to the groups and their requests, and principals are the groups' own."""
     one, two = log.open(), log.open()
 
@@ -459,7 +459,7 @@ def test_a_refused_place_in_a_queue_is_recorded() -> None:
     )
 
 
-def test_a_refusal_that_is_not_recorded_leaves_the_acquire_before_in_its_queue() -> None:
+def test_unrecorded_refusal_keeps_the_previous_waiter_queued() -> None:
     """While acquires are refused after a restore, a waiter of the slot's smaller n still waits."""
     log = Log()
     session, other = log.open(), log.open()

@@ -10,7 +10,7 @@ from raftlock_wire.status import Status
 from tests.unit.locks.kit import ID, Log, reloaded
 
 
-def test_a_cancel_that_overtakes_its_acquire_is_what_the_acquire_gets(log: Log) -> None:
+def test_acquire_overtaken_by_its_cancel_is_cancelled(log: Log) -> None:
     """A cancel of an n that has not arrived records CANCELLED; the late acquire gets that and no lock (R3)."""
     session = log.open()
 
@@ -120,7 +120,7 @@ def test_a_cancel_of_a_grant_that_is_over_ends_no_other(log: Log) -> None:
     assert (answer, log.token("r")) == ((ID, Status.CANCELLED, True, 0, NOTHING, 0), 1_002)
 
 
-def test_a_cancel_of_a_larger_n_takes_the_waiter_before_out(log: Log) -> None:
+def test_cancel_with_a_larger_n_removes_the_previous_waiter(log: Log) -> None:
     """A slot carries one acquire: a cancel of a later n ends the wait of the one that it overtakes."""
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r")
@@ -136,7 +136,7 @@ def test_a_cancel_of_a_larger_n_takes_the_waiter_before_out(log: Log) -> None:
 
 
 @pytest.mark.parametrize("granted", [False, True])
-def test_after_a_cancel_the_same_content_gets_cancelled(log: Log, granted: bool) -> None:
+def test_retry_after_a_cancel_answers_cancelled(log: Log, granted: bool) -> None:
     """A repeated acquire of a cancelled key says CANCELLED; with other content it is a bad request still (R2)."""
     holder, other = log.open(), log.open()
     if not granted:

@@ -218,7 +218,7 @@ def test_metadata_does_not_grow_a_full_table(log):
     assert statuses == [Status.QUOTA_EXCEEDED, Status.OK]
 
 
-def test_transitions_tell_the_life_of_a_grant():
+def test_transitions_record_each_change_of_a_grant():
     log, seen = Log(), []
     first, second = log.open(), log.open()
     for step in (
@@ -243,7 +243,7 @@ def test_transitions_tell_the_life_of_a_grant():
 
 
 @pytest.mark.parametrize(("version", "shown"), [(10, ["now"]), (11, ["now", "stuck"])])
-def test_a_forcing_that_ends_a_grant_does_not_hide_the_one_before(version, shown):
+def test_force_release_does_not_hide_the_previous_one(version, shown):
     log = Log(version=version)
     take(log, "ann", READ)
     log.force("r", 1_001, now=False)
@@ -254,7 +254,7 @@ def test_a_forcing_that_ends_a_grant_does_not_hide_the_one_before(version, shown
         assert table.forcings.get("r", 1_001).reason == "now"
 
 
-def test_only_the_latest_forcings_are_remembered(log, monkeypatch):
+def test_only_the_latest_force_releases_are_remembered(log, monkeypatch):
     monkeypatch.setattr(limits, "FORCINGS_KEPT_MAX", 2)
     for token in (1_001, 1_002, 1_003):
         take(log, "ann", READ)

@@ -10,7 +10,7 @@ from tests.unit.locks.kit import ID, Log, forcing, renewal
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 1_000])
-def test_now_passes_the_lock_on_at_once(log: Log, ttl_ms: int) -> None:
+def test_immediate_force_release_passes_the_lock_on(log: Log, ttl_ms: int) -> None:
     """The next waiter is offered it, and the session that lost it is told and counts it."""
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r", ttl_ms=ttl_ms)
@@ -25,7 +25,7 @@ def test_now_passes_the_lock_on_at_once(log: Log, ttl_ms: int) -> None:
     )
 
 
-def test_now_on_a_lock_whose_session_is_gone_tells_nobody(log: Log) -> None:
+def test_immediate_force_release_without_a_session_sends_no_event(log: Log) -> None:
     """A lease of its own outlives its session: there is nobody to tell when it is ended."""
     session = log.open()
     log.acquire(session, "r")
@@ -36,7 +36,7 @@ def test_now_on_a_lock_whose_session_is_gone_tells_nobody(log: Log) -> None:
     assert (answer, log.effects) == ((ID, Status.OK, True, True), {"ended": [1_001]})
 
 
-def test_now_ends_a_lease_that_is_ending(log: Log) -> None:
+def test_immediate_force_release_ends_an_ending_lease(log: Log) -> None:
     """An administrator who does not want to wait any more may end it at once."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
@@ -50,7 +50,7 @@ def test_now_ends_a_lease_that_is_ending(log: Log) -> None:
 
 
 @pytest.mark.parametrize("now", [False, True])
-def test_a_token_that_is_over_is_not_held(log: Log, now: bool) -> None:
+def test_force_release_of_a_stale_token_is_not_held(log: Log, now: bool) -> None:
     """Nothing is ended by a token that is not the current one."""
     session = log.open()
     log.acquire(session, "r")
@@ -62,7 +62,7 @@ def test_a_token_that_is_over_is_not_held(log: Log, now: bool) -> None:
     assert (answer, log.token("r"), log.effects) == ((ID, Status.NOT_HELD, True, 1_002), 1_002, {})
 
 
-def test_at_expiry_refuses_renewals_of_an_own_lease(log: Log) -> None:
+def test_force_at_expiry_refuses_renewals(log: Log) -> None:
     """The lease keeps its rev, ttl and stamp and is renewed no more; its session is not told: nothing ended."""
     log.acquire(log.open(), "r")
 
@@ -83,7 +83,7 @@ def test_at_expiry_refuses_renewals_of_an_own_lease(log: Log) -> None:
     )
 
 
-def test_at_expiry_cuts_a_lock_out_of_its_session(log: Log) -> None:
+def test_force_at_expiry_detaches_a_lock_from_its_session(log: Log) -> None:
     """It gets an unrenewable lease of the session's ttl, and the session is told and counts it (L9)."""
     session = log.open(ttl_ms=120_000)
     log.acquire(session, "r", ttl_ms=0)
@@ -111,7 +111,7 @@ def test_at_expiry_cuts_a_lock_out_of_its_session(log: Log) -> None:
     )
 
 
-def test_a_cut_lock_outlives_its_session(log: Log) -> None:
+def test_detached_lock_outlives_its_session(log: Log) -> None:
     """Once cut out it ends by its own lease only: closing the session does not pass it on (L9)."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
@@ -124,7 +124,7 @@ def test_a_cut_lock_outlives_its_session(log: Log) -> None:
     assert (held, log.token("r"), log.effects) == (1_001, 0, {"ended": [1_001]})
 
 
-def test_a_cut_lock_that_expires_counts_as_lost(log: Log) -> None:
+def test_expired_detached_lock_counts_as_lost(log: Log) -> None:
     """The end of a lock that was cut out is what others did to the session (L9)."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
@@ -141,7 +141,7 @@ def test_a_cut_lock_that_expires_counts_as_lost(log: Log) -> None:
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 1_000])
-def test_at_expiry_on_an_offer_only_refuses_to_let_it_be_taken_up(log: Log, ttl_ms: int) -> None:
+def test_force_at_expiry_only_prevents_accepting_an_offer(log: Log, ttl_ms: int) -> None:
     """It keeps its time and is not cut out of anything (L9)."""
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r")
@@ -163,7 +163,7 @@ def test_at_expiry_on_an_offer_only_refuses_to_let_it_be_taken_up(log: Log, ttl_
     )
 
 
-def test_at_expiry_twice_is_once(log: Log) -> None:
+def test_force_at_expiry_is_idempotent(log: Log) -> None:
     """The second time nothing changes: no event, no count, no new lease."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
@@ -174,7 +174,7 @@ def test_at_expiry_twice_is_once(log: Log) -> None:
     assert (answer, log.effects) == ((ID, Status.OK, True, False), {})
 
 
-def test_a_lock_of_an_ended_session_is_nobodys_to_force(log: Log) -> None:
+def test_lock_of_an_ended_session_cannot_be_forced(log: Log) -> None:
     """From the end of its session on it is not held, and waits for its sweep."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)

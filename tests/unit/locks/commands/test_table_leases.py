@@ -46,7 +46,7 @@ def test_an_expire_of_anything_else_does_nothing(
 
 
 @pytest.mark.parametrize("change", ["renewal", "ttl"])
-def test_an_expire_that_met_a_change_does_nothing(log: Log, change: str) -> None:
+def test_expire_with_a_stale_rev_does_nothing(log: Log, change: str) -> None:
     """A renewal in the log or a change of the ttl sets rev: an Expire for the rev before is void (L1, L2)."""
     log.acquire(log.open(), "r", ttl_ms=60_000)
     if change == "renewal":
@@ -61,7 +61,7 @@ def test_an_expire_that_met_a_change_does_nothing(log: Log, change: str) -> None
     assert (before, log.token("r")) == (1_001, 0)
 
 
-def test_an_expire_hands_on(log: Log) -> None:
+def test_expire_passes_the_lock_to_the_next_waiter(log: Log) -> None:
     """The next waiter is offered the resource in the step that ended the lease."""
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r")
@@ -88,7 +88,7 @@ def test_an_offer_that_expires_counts_as_lost(log: Log) -> None:
 
 
 @pytest.mark.parametrize(("ttl_ms", "kind"), [(1_000, RenewalClass.OWN), (0, RenewalClass.SESSION)])
-def test_the_first_renewal_takes_an_offer_up(log: Log, ttl_ms: int, kind: RenewalClass) -> None:
+def test_first_renewal_accepts_an_offer(log: Log, ttl_ms: int, kind: RenewalClass) -> None:
     """A renewal through the log makes an offer a lock, in-session ones too, with a new rev (L10)."""
     waiter = offered(log, ttl_ms=ttl_ms)
     before = renewal_class(log.table, log.table.lookup("r"), 1_002)
@@ -136,7 +136,7 @@ def test_a_logged_renewal_sets_rev_and_stamp(log: Log) -> None:
     )
 
 
-def test_a_logged_renewal_of_what_is_over_names_the_holder(log: Log) -> None:
+def test_logged_renewal_of_an_ended_lease_names_the_holder(log: Log) -> None:
     """NOT_HELD says which token holds the resource now, 0 if none."""
     session = log.open()
     log.acquire(session, "r")
@@ -186,7 +186,7 @@ def test_which_leases_are_of_the_logged_class(
     )
 
 
-def test_a_renewal_of_another_token_is_of_no_lease(log: Log) -> None:
+def test_renewal_of_a_stale_token_is_classified_not_held(log: Log) -> None:
     """A token that is not the current one is NOT_HELD; one that runs out is ENDING."""
     log.acquire(log.open(), "r")
     classes = [
@@ -218,7 +218,7 @@ def test_the_lease_clock_is_wanted_while_a_logged_lease_exists(log: Log) -> None
 # release
 
 
-def test_a_release_of_what_is_over_is_harmless(log: Log) -> None:
+def test_release_of_an_ended_lease_is_harmless(log: Log) -> None:
     """Repeating a release says NOT_HELD, with the token that holds the resource now, and ends nothing."""
     session = log.open()
     log.acquire(session, "r")
@@ -287,7 +287,7 @@ def test_a_change_of_ttl_with_another_rev_is_refused(log: Log) -> None:
         ("offer", Status.BAD_REQUEST, "token"),
     ],
 )
-def test_what_has_no_ttl_to_change(
+def test_ttl_change_is_refused_without_an_active_own_lease(
     log: Log, case: str, status: Status, field: str | int | None
 ) -> None:
     """A lease that is over or ending, a lock in a session and an offer are refused, each with its reason."""

@@ -43,7 +43,7 @@ def test_the_same_nonce_gives_the_same_session(log: Log) -> None:
     assert (answer, log.effects) == ((ID, Status.OK, True, 1, 10_000, 0), {})
 
 
-def test_a_repeated_opening_says_the_count_of_now(log: Log) -> None:
+def test_repeated_open_returns_the_current_event_count(log: Log) -> None:
     """The count in the answer is the session's at that time, never a recorded one (L9)."""
     log.do(Op.OPEN_SESSION, NONCE, 10_000)
     log.acquire(1, "r")
@@ -121,7 +121,7 @@ def test_closing_again_is_session_expired(log: Log) -> None:
     assert answers == [(ID, Status.SESSION_EXPIRED, True)] * 2
 
 
-def test_an_ended_session_gives_its_nonce_back(log: Log) -> None:
+def test_ended_session_frees_its_nonce(log: Log) -> None:
     """The nonce of a session that ended opens another one."""
     log.do(Op.OPEN_SESSION, NONCE, 10_000)
     log.acquire(1, "r", ttl_ms=0)
@@ -165,7 +165,7 @@ def test_an_expired_session_does_not_expire_again(log: Log) -> None:
     assert (log.effects, log.counts) == ({}, (1, 0, 0))
 
 
-def test_everything_of_an_ended_session_is_session_expired(log: Log) -> None:
+def test_commands_on_an_ended_session_answer_session_expired(log: Log) -> None:
     """Acquire and cancel of a session that has ended have no effect (R9)."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)

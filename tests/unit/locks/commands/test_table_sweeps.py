@@ -36,7 +36,7 @@ def with_waiters(log: Log, count: int) -> int:
     return session
 
 
-def test_a_sweep_hands_on_500_locks_in_the_order_of_their_tokens(log: Log) -> None:
+def test_sweep_releases_500_locks_in_token_order(log: Log) -> None:
     """One command ends at most 500; the state shows that there is more until all are gone."""
     session = with_locks(log, STEPS + 1)
     log.close(session)
@@ -67,7 +67,7 @@ class Counted(dict[int, str]):
         return super().items()
 
 
-def test_a_sweep_looks_once_for_where_the_locks_begin(log: Log) -> None:
+def test_sweep_creates_one_iterator_over_the_locks(log: Log) -> None:
     """A sweep creates one iterator over a session's locks, not one per lock.
 
     A new dict iterator skips all deleted entries first. With 200,000 locks that stalls apply on every node at once.
@@ -167,7 +167,7 @@ def test_a_handover_stays_pending_until_a_sweep_reaches_the_live_waiter(log: Log
     assert log.token("r") == 1_002
 
 
-def test_a_resource_that_is_handing_on_is_held_to_who_does_not_wait(log: Log) -> None:
+def test_resource_in_handover_is_held_for_non_waiting_acquires(log: Log) -> None:
     """Nobody overtakes the queue: without a wait the answer is HELD, by nobody that could be named."""
     log.acquire(log.open(), "r")
     dead = with_waiters(log, STEPS)
@@ -193,7 +193,7 @@ def test_a_queue_of_dead_waiters_ends_in_a_free_resource(log: Log) -> None:
         assert (log.token("r"), open_sweeps(log.table), log.table.queues.by_resource) == (0, [], {})
 
 
-def test_a_sweep_of_what_needs_none_does_nothing(log: Log) -> None:
+def test_unneeded_sweep_does_nothing(log: Log) -> None:
     """A Sweep of a living session, of none, or of a resource that is held is void: it may come late."""
     session = with_locks(log, 1)
     effects = []
@@ -209,7 +209,7 @@ def test_a_sweep_of_what_needs_none_does_nothing(log: Log) -> None:
     assert (effects, log.token("r0000")) == ([{}] * 4, 1_001)
 
 
-def test_a_sweep_leaves_what_an_acquire_took_over(log: Log) -> None:
+def test_sweep_skips_locks_that_an_acquire_took_over(log: Log) -> None:
     """An acquire that met the dead lock has handed it on: the Sweep that comes later ends nobody's lock."""
     session, other = with_locks(log, 1), log.open()
     log.close(session)
@@ -221,7 +221,7 @@ def test_a_sweep_leaves_what_an_acquire_took_over(log: Log) -> None:
 
 
 @pytest.mark.parametrize(("locks", "together"), [(1, 500), (3, 167), (499, 2), (500, 1), (700, 1)])
-def test_sweeps_are_asked_for_as_far_as_one_entry_may_work(
+def test_proposed_sweeps_fit_the_work_limit_of_an_entry(
     log: Log, locks: int, together: int
 ) -> None:
     """Sessions in the order in which they ended: many small ones, or few large ones."""
@@ -236,7 +236,7 @@ def test_sweeps_are_asked_for_as_far_as_one_entry_may_work(
     assert open_sweeps(log.table) == [SweepSession(0, session) for session in sessions[:-1]]
 
 
-def test_resources_that_are_handing_on_wait_for_their_turn(log: Log) -> None:
+def test_pending_handovers_are_swept_in_turn(log: Log) -> None:
     """The bound covers both kinds of sweep, and counts each waiter, since all may be dead."""
     names, holder = "abcd", log.open()
     dead = log.open()

@@ -54,7 +54,7 @@ def holding(count: int) -> Log:
 
 
 @pytest.mark.parametrize("seed", range(24))
-def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
+def test_snapshot_plus_increments_equals_the_state(seed: int) -> None:
     """However commands and the stream's steps interleave, and also on a table that was loaded in between."""
     rng = random.Random(seed)
     with (
@@ -220,7 +220,7 @@ def test_a_queue_is_saved_once_however_often_it_changed() -> None:
 
 @pytest.mark.parametrize("restarted", [False, True])
 @pytest.mark.parametrize(("count", "file_percent"), [(100, 150), (50, 75), (200, 300), (500, 600)])
-def test_a_file_may_be_half_as_large_again_as_the_table_needs(
+def test_increment_is_used_while_the_file_is_at_most_150_percent(
     count: int, file_percent: int, *, restarted: bool
 ) -> None:
     """A table of 100 items has shrunk or grown to `count`. A node that has loaded it knows the same."""
@@ -249,7 +249,7 @@ def test_an_increment_names_half_of_the_table_at_most(released: int, *, pays: bo
 
 
 @pytest.mark.parametrize("why", ["small", "older version", "new life"])
-def test_some_tables_are_saved_whole(why: str) -> None:
+def test_full_snapshot_is_used_when_an_increment_cannot_be(why: str) -> None:
     """A member of an older build could not load an increment, and a new life names none of the locks that it ends."""
     log = holding(10)
     log.table.set_version(1 if why == "older version" else INCREMENTS_SINCE)

@@ -103,7 +103,7 @@ def full_table(version: int = INCREMENTS_SINCE) -> LockTable:
     version=VERSIONS,
     names=st.sampled_from([logs.NAMES, NEIGHBOURS]),
 )
-def test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave(
+def test_snapshot_is_consistent_under_any_interleaving_with_commands(
     seed: int, begun: int, slices: list[int], version: int, names: tuple[str, ...]
 ) -> None:
     """Between two entries any number of chunks is taken: together they are those of the state where it was begun."""
@@ -129,9 +129,7 @@ def test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_inte
 
 @settings(max_examples=examples(30))
 @given(seed=st.integers(0, 10_000), length=st.integers(2, 120), version=VERSIONS)
-def test_a_loaded_table_counts_and_goes_on_as_the_one_it_was_made_of(
-    seed: int, length: int, version: int
-) -> None:
+def test_loaded_table_behaves_like_the_original(seed: int, length: int, version: int) -> None:
     """Counters and indexes are rebuilt: the rest of the log gives the same answers, effects and lists."""
     log = random_log(seed, length + 60)
     table = fresh(log[:length])
@@ -261,7 +259,7 @@ def test_a_clone_has_no_snapshot_under_way() -> None:
         pack((LOCKS, [])) + b"\x00",
     ],
 )
-def test_a_chunk_that_is_none_is_refused(chunk: bytes) -> None:
+def test_malformed_chunk_is_refused(chunk: bytes) -> None:
     """A malformed chunk, such as one with a map where a lock belongs, raises a typed error even with valid checksums."""
     loader = LockTable.loader()
     loader.feed(chunks_of(full_table())[0])
@@ -278,7 +276,7 @@ def test_a_stored_grant_that_is_malformed_is_refused_when_the_size_is_measured()
         load([head, pack((PACKED, ["r"], [b"\x01"])), *rest])
 
 
-def test_a_chosen_setting_comes_back_and_one_that_is_not_is_left_out() -> None:
+def test_only_non_default_settings_are_stored() -> None:
     """A build from before `audit_full` can load the snapshot until somebody chooses it."""
     log = Log()
     log.table.set_version(SETTINGS_SINCE)
@@ -355,7 +353,7 @@ def test_no_turn_does_more_of_a_snapshot_than_a_step() -> None:
     assert load(chunks).digest() == log.table.digest()
 
 
-def test_what_changes_between_the_steps_of_a_chunk_is_not_in_it() -> None:
+def test_changes_between_the_steps_of_a_chunk_are_excluded() -> None:
     """A queue that takes several turns is that of the snapshot's index, and so is every session behind it."""
     log = long_table()
     expected = log.table.digest()
@@ -410,9 +408,7 @@ def test_a_snapshot_holds_the_same_whatever_changes_meanwhile() -> None:
 
 
 @given(st.permutations(NEIGHBOURS), VERSIONS)
-def test_the_digest_does_not_depend_on_how_locks_lie_in_a_bucket(
-    order: list[str], version: int
-) -> None:
+def test_digest_is_independent_of_order_within_a_bucket(order: list[str], version: int) -> None:
     """A snapshot does, and so does the table that is loaded from it: nodes are compared all the same."""
     log = Log()
     session = log.open()
@@ -427,7 +423,7 @@ def test_the_digest_does_not_depend_on_how_locks_lie_in_a_bucket(
     assert (log.table.digest(), load(chunks_of(log.table)).digest()) == (expected, expected)
 
 
-def test_a_snapshot_begins_without_a_look_at_every_queue() -> None:
+def test_snapshot_starts_without_scanning_every_queue() -> None:
     """A hundred thousand of them would take 60 ms on all nodes at the same moment."""
     log = long_table()
 

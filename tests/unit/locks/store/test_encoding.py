@@ -62,7 +62,7 @@ def test_the_stored_form_is_fixed() -> None:
 
 
 @given(grants)
-def test_a_grant_comes_back_as_it_was(grant: Grant) -> None:
+def test_grant_round_trips(grant: Grant) -> None:
     """The state is a member of its enum, since code compares it with `is`."""
     decoded = decode(grant.resource, encode(grant))
 
@@ -104,7 +104,7 @@ def test_other_bytes_are_refused(stored: bytes) -> None:
         decode("r", stored)
 
 
-def test_the_collector_does_not_track_what_a_lock_leaves_in_memory(log: Log) -> None:
+def test_gc_does_not_track_stored_locks(log: Log) -> None:
     """With millions of locks, a collection would stall the event loop."""
     session = log.table.session(log.open())
     assert session is not None

@@ -29,7 +29,7 @@ STEPS = st.lists(
 
 
 @given(order=st.permutations(KEYS), size=st.sampled_from(KEYS), steps=STEPS)
-def test_an_overlay_is_a_copy_of_its_base(
+def test_overlay_behaves_like_a_copy_of_its_base(
     order: list[int], size: int, steps: list[tuple[str, int]]
 ) -> None:
     """In content and order, and so are its clone and what is merged. Until then the base is as it was."""
@@ -50,7 +50,7 @@ def test_an_overlay_is_a_copy_of_its_base(
     assert list(overlay.merged().items()) == list(clone.items()) == list(twin.items())
 
 
-def test_what_has_gone_from_the_front_is_passed_over_once() -> None:
+def test_deleted_front_keys_are_skipped_only_once() -> None:
     """A Sweep asks for the first key in each step."""
     looks = []
 
@@ -77,7 +77,7 @@ def mappings_of(table: LockTable) -> list[MutableMapping[int, Any]]:
 @patch.object(changes, "LARGE_FROM", 0)
 @patch.multiple(snapshot, COPIED_MAX=0, FEW=0)
 @patch("raftlock.locks.snapshot.chunks.STEP_WORK", 2)
-def test_a_table_with_overlays_goes_on_as_one_without(seed: int) -> None:
+def test_table_with_overlays_behaves_like_one_without(seed: int) -> None:
     """The same answers and orders; each snapshot or increment is the state at its index, and leaves only dicts."""
     rng, table, twin = random.Random(seed), LockTable(), LockTable()
     for one in (table, twin):

@@ -25,7 +25,7 @@ def waiter(slot: int, wall_us: int) -> Waiter:
     steps=st.lists(st.sampled_from(["pop", "copy", "later", *range(16)]), min_size=40),
     block_max=st.sampled_from([1, 4, 6]),
 )
-def test_a_queue_and_its_copies_are_as_lists(steps: list[str | int], block_max: int) -> None:
+def test_queue_and_its_copies_behave_like_lists(steps: list[str | int], block_max: int) -> None:
     """A slot joins, or leaves if it waits. No two blocks side by side are sparse."""
     with patch.object(wait_queue, "BLOCK_MAX", block_max):
         twin, wall_us = [waiter(slot, slot // 6) for slot in range(16)], 2
@@ -54,7 +54,7 @@ def test_a_queue_and_its_copies_are_as_lists(steps: list[str | int], block_max: 
         assert list(queue.since(2)) == [one for one in twin if one.wall_us >= 2]
 
 
-def test_who_is_not_there_cannot_be_taken_out() -> None:
+def test_removing_an_absent_waiter_fails() -> None:
     """The table would count a waiter less than it has."""
     with pytest.raises(IndexError):
         _ = WaitQueue().first
@@ -62,7 +62,7 @@ def test_who_is_not_there_cannot_be_taken_out() -> None:
         WaitQueue([waiter(0, 0)]).remove(waiter(1, 0))
 
 
-def test_a_long_queue_is_copied_and_changed_without_room_for_each_waiter() -> None:
+def test_long_queue_is_copied_and_changed_without_per_waiter_memory() -> None:
     """A list of them would take eight bytes each."""
     queue = WaitQueue(waiter(slot, slot) for slot in range(LONG))
 
@@ -78,7 +78,7 @@ def test_a_long_queue_is_copied_and_changed_without_room_for_each_waiter() -> No
     assert peak_size < len(copied)
 
 
-def test_a_waiter_is_found_without_a_look_into_each_block() -> None:
+def test_waiter_is_found_without_scanning_every_block() -> None:
     """An entry may take hundreds out."""
     queue = WaitQueue(waiter(slot, slot) for slot in range(LONG))
 

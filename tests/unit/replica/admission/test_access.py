@@ -76,7 +76,7 @@ def of_locks(name: str) -> list[tuple[str, tuple[Any, ...]]]:
 
 
 @given(rules, names, texts.filter(bool))
-def test_a_lock_is_for_whom_a_rule_names_with_its_beginning(
+def test_lock_access_follows_principal_and_prefix_rules(
     rules: list[Rule], client: str, name: str
 ) -> None:
     """Some rule has the client or everybody, the word, and a beginning of the name; who may lock or force may read."""
@@ -98,7 +98,7 @@ def test_a_lock_is_for_whom_a_rule_names_with_its_beginning(
 
 
 @given(rules, names, texts)
-def test_many_names_are_shown_to_who_may_read_each_of_them(
+def test_multi_name_reads_need_the_right_to_every_name(
     rules: list[Rule], client: str, begins: str
 ) -> None:
     """A list or the audit of a prefix is refused as soon as one name with it would be."""
@@ -145,12 +145,14 @@ SOME = NOTHING._replace(read=("m",))
         ((int(Op.SHORTEN_RECOVERY_WAIT), 1, 0, "r"), ALL._replace(members=False), False),
     ],
 )
-def test_what_is_about_no_single_name(request_: Any, rights: Rights, *, fine: bool) -> None:
+def test_requests_without_a_single_name_have_their_own_rules(
+    request_: Any, rights: Rights, *, fine: bool
+) -> None:
     """Lists by owner need all names; a client's own session, the members and their changes have rules of their own."""
     assert (denied(from_fields(request_), rights, {MINE}) == "") is fine
 
 
-def test_every_request_is_thought_of() -> None:
+def test_rules_cover_every_operation() -> None:
     """A new one is refused by the rules, or stands in FREE."""
     refused = {op for op in FIELDS if denied(from_fields(USUAL[op]), NOTHING, ())}
 
@@ -184,7 +186,7 @@ def written(folder: Path, text: str = FILE) -> Path:
     return file
 
 
-def test_the_file_says_whose_a_key_is_and_what_he_may(tmp_path: Path) -> None:
+def test_access_file_maps_keys_to_principals_and_rights(tmp_path: Path) -> None:
     """Several keys have one owner while they are replaced."""
     access = read_access(str(written(tmp_path)))
 
@@ -241,7 +243,7 @@ def test_a_file_is_read_as_people_write_it(tmp_path: Path, clean: str, typed: st
         ("[[allow]]\nwho = []\nmay = []\nlocks = ['x/*']", "allow 1, locks: 'x/*' contains a *: write a plain prefix, without wildcards"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_in_a_file_is_named(tmp_path: Path, text: str | None, problem: str) -> None:
+def test_access_file_errors_are_named(tmp_path: Path, text: str | None, problem: str) -> None:
     """Where it stands, and what is allowed; never a key."""
     file = tmp_path / "access.toml"
     if text is not None:
@@ -279,7 +281,7 @@ def test_a_new_file_is_used_and_a_bad_one_is_not(
     ]
 
 
-def test_the_rest_of_a_file_that_was_half_written_is_read(tmp_path: Path) -> None:
+def test_half_written_file_is_reloaded_once_complete(tmp_path: Path) -> None:
     """Also where it was written within the same tick of the file system's clock."""
     now_s = [0.0]
     file = written(tmp_path)
@@ -341,7 +343,7 @@ def acquire(i: int, session: int, name: str, slot: int = 0) -> tuple[Any, ...]:
 
 
 @pytest.mark.parametrize("through", ["the leader", "a follower"])
-def test_a_client_does_what_its_key_is_for_and_no_more(tmp_path: Path, through: str) -> None:
+def test_client_is_limited_to_the_rights_of_its_key(tmp_path: Path, through: str) -> None:
     """The node that it is connected to refuses, whoever leads; the principal of what it holds is the key's owner."""
     guarded = Guarded(tmp_path, count=3)
     nodes = guarded.nodes
@@ -367,7 +369,7 @@ def test_a_client_does_what_its_key_is_for_and_no_more(tmp_path: Path, through: 
     assert not nodes.table().lookup("orders/1")
 
 
-def test_who_has_no_name_is_told_to_say_one(guarded: Guarded) -> None:
+def test_anonymous_client_is_asked_to_authenticate(guarded: Guarded) -> None:
     """He may look at the node, and gets UNAUTHENTICATED for what the file lets others do."""
     nodes, nobody = guarded.nodes, guarded.client(None)
 
@@ -377,7 +379,7 @@ def test_who_has_no_name_is_told_to_say_one(guarded: Guarded) -> None:
     )  # fmt: skip
 
 
-def test_who_has_no_name_owns_what_a_rule_lets_him_take(guarded: Guarded) -> None:
+def test_anonymous_client_owns_the_locks_that_a_rule_allows(guarded: Guarded) -> None:
     """All without a name are one to rule R8: nobody of them ends, keeps or looks for locks that the file is silent about."""
     nodes = guarded.nodes
     written(guarded.file.parent, "[[allow]]\nwho = ['*']\nmay = ['lock']")
@@ -401,7 +403,7 @@ def test_who_has_no_name_owns_what_a_rule_lets_him_take(guarded: Guarded) -> Non
     assert nodes.ask(other, (RELEASE, 7, "open/1", 1))[1] == Status.NOT_HELD
 
 
-def test_a_key_that_is_no_text_is_not_repeated(guarded: Guarded) -> None:
+def test_non_text_key_is_not_echoed(guarded: Guarded) -> None:
     """A client that sends bytes is told so, and its key stands neither in the answer nor in the node's log."""
     nodes = guarded.nodes
     conn = nodes.connect(guarded.leader, greet=False)
@@ -429,7 +431,9 @@ def test_an_unknown_key_ends_the_connection(guarded: Guarded) -> None:
 
 
 @pytest.mark.parametrize("allowed_first", [True, False])
-def test_of_two_with_one_id_none_slips_through(guarded: Guarded, *, allowed_first: bool) -> None:
+def test_duplicate_request_id_cannot_bypass_authorization(
+    guarded: Guarded, *, allowed_first: bool
+) -> None:
     """They are taken out by their id, and each has its answer."""
     nodes, conn = guarded.nodes, guarded.client(KEYS["billing"])
     session = nodes.open(conn)
@@ -442,7 +446,7 @@ def test_of_two_with_one_id_none_slips_through(guarded: Guarded, *, allowed_firs
     assert nodes.replicas[guarded.leader].clients.local[conn].in_flight == 0
 
 
-def test_what_is_allowed_beside_it_is_done(guarded: Guarded) -> None:
+def test_denied_request_does_not_affect_others_in_its_frame(guarded: Guarded) -> None:
     """One refusal takes nothing else out of a frame."""
     nodes, conn = guarded.nodes, guarded.client(KEYS["billing"])
     session = nodes.open(conn)
@@ -461,7 +465,7 @@ def test_what_is_allowed_beside_it_is_done(guarded: Guarded) -> None:
     }  # fmt: skip
 
 
-def test_new_rules_are_for_those_who_are_there(guarded: Guarded) -> None:
+def test_reloaded_rules_apply_to_open_connections(guarded: Guarded) -> None:
     """What is held can still be renewed and released; a key that is gone from the file ends its connections."""
     nodes, billing = guarded.nodes, guarded.client(KEYS["billing"])
     ops, nobody = guarded.client(KEYS["ops"]), guarded.client(None)
@@ -482,7 +486,7 @@ def test_new_rules_are_for_those_who_are_there(guarded: Guarded) -> None:
     assert nodes.ask(billing, (RELEASE, 6, "billing/1", token))[1] == Status.OK
 
 
-def test_many_who_lose_their_key_go_a_few_at_a_time(
+def test_connections_with_revoked_keys_are_closed_in_batches(
     guarded: Guarded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """To close ten thousand at once would take a leader longer than it is waited for. Who is left may do nothing."""

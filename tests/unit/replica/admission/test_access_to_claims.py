@@ -99,7 +99,7 @@ def test_a_deadlock_hides_the_steps_that_its_victim_may_not_read(scene):
 
 
 @pytest.mark.parametrize("may_read", [True, False])
-def test_who_forced_a_lock_is_told_only_to_those_who_may_read_it(scene, may_read):
+def test_force_release_author_is_shown_only_to_readers_of_the_lock(scene, may_read):
     billing = scene.billing
     token = billing.hold("billing/1", ttl_ms=0)
     if not may_read:

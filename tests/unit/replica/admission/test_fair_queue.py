@@ -37,7 +37,7 @@ def taken(queue: FairQueue[str, tuple[int, int]]) -> list[tuple[str, int, int]]:
 
 @settings(max_examples=examples(200))
 @given(lines=costs_of_lines)
-def test_everything_comes_out_once_and_each_line_in_its_order(lines: Costs) -> None:
+def test_each_item_is_dequeued_once_in_per_source_order(lines: Costs) -> None:
     """Nothing is lost, doubled or overtaken by what came later on the same connection."""
     found: dict[str, list[tuple[int, int]]] = defaultdict(list)
     for source, number, cost in taken(filled(lines)):
@@ -48,7 +48,7 @@ def test_everything_comes_out_once_and_each_line_in_its_order(lines: Costs) -> N
 
 @settings(max_examples=examples(200))
 @given(lines=costs_of_lines)
-def test_no_line_gets_ahead_of_another_by_more_than_a_share_and_an_item(lines: Costs) -> None:
+def test_no_source_leads_by_more_than_a_quantum_and_an_item(lines: Costs) -> None:
     """While two lines both have something, the work done for them differs by one share and one item at most."""
     order = taken(filled(lines))
     ends = {
@@ -62,7 +62,7 @@ def test_no_line_gets_ahead_of_another_by_more_than_a_share_and_an_item(lines: C
             assert max(there) - min(there) <= SHARE + 2 * 35
 
 
-def test_one_small_item_waits_for_one_share_of_each_other_line() -> None:
+def test_small_item_waits_one_quantum_per_other_source() -> None:
     """However much a neighbour has sent before."""
     queue = filled({"flood": [1] * 1_000})
     queue.add("one", (0, 1), SHARE)
@@ -70,7 +70,7 @@ def test_one_small_item_waits_for_one_share_of_each_other_line() -> None:
     assert [source for source, _, _ in taken(queue)].index("one") == SHARE
 
 
-def test_what_an_item_costs_is_paid_before_the_next() -> None:
+def test_large_item_is_charged_before_the_next_one() -> None:
     """A line with items of five shares gets one of them while a line of small ones gets five shares of those."""
     queue = filled({"big": [5 * SHARE] * 2, "small": [1] * 200})
     order = [source for source, _, _ in taken(queue)]
@@ -79,7 +79,7 @@ def test_what_an_item_costs_is_paid_before_the_next() -> None:
     assert (first, second - first - 1) == (0, 5 * SHARE)
 
 
-def test_a_line_that_was_empty_owes_nothing() -> None:
+def test_emptied_source_has_no_deficit() -> None:
     """Who asks for one thing at a time never waits for what it asked before."""
     queue = filled({"seldom": [100 * SHARE]})
     order = [queue.take(SHARE)[0]]
@@ -91,7 +91,7 @@ def test_a_line_that_was_empty_owes_nothing() -> None:
     assert order == ["seldom", "seldom", "other"]
 
 
-def test_a_line_can_be_dropped() -> None:
+def test_source_can_be_dropped() -> None:
     """A connection is gone: its items are given back, the others stay, and so does who is next."""
     queue = filled({"a": [1], "b": [1, 2], "c": [1]})
     dropped = queue.drop("b"), queue.drop("b"), queue.drop("nobody")
@@ -112,7 +112,7 @@ def test_nothing_can_be_taken_out_of_an_empty_queue() -> None:
 
 @settings(max_examples=examples(200))
 @given(lines=costs_of_lines, dropped=st.sets(st.sampled_from("abcdef")), data=st.data())
-def test_what_is_dropped_is_as_if_it_had_never_waited(
+def test_dropped_items_do_not_affect_the_order(
     lines: Costs, dropped: set[str], data: st.DataObject
 ) -> None:
     """Dropping a connection's queued requests leaves the queue as if they had never come, even if it sends again.

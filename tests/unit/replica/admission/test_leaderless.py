@@ -21,7 +21,7 @@ def origins(count: int) -> list[ClientConnection]:
     ]
 
 
-def test_what_is_kept_goes_on_in_its_order_without_those_who_left() -> None:
+def test_pending_requests_keep_their_order_and_skip_closed_clients() -> None:
     """Frames of several connections among each other; the sizes of what is forgotten are told."""
     waiting = PendingForLeader()
     first, second, third = origins(3)
@@ -37,7 +37,7 @@ def test_what_is_kept_goes_on_in_its_order_without_those_who_left() -> None:
     assert (len(waiting), first in waiting.origins, waiting.drop(first)) == (0, False, 0)
 
 
-def test_a_connection_that_goes_costs_the_same_however_many_wait() -> None:
+def test_disconnect_cost_is_independent_of_pending_requests() -> None:
     """A node that stops, or a host that goes down, ends thousands at the same time."""
     costs = []
     for count in (10, 1_000):

@@ -36,7 +36,7 @@ def read_of(job: RecordsJob) -> RecordsRead:
     return RecordsRead(Status.OK, pack([answer]), 0, 0)
 
 
-def test_any_node_answers_by_itself_one_page_after_the_other() -> None:
+def test_any_node_serves_pages_locally_one_at_a_time() -> None:
     """A follower too: nothing is forwarded, and the second page is read when the first was answered."""
     nodes = Nodes(3)
     nodes.lead()
@@ -57,7 +57,7 @@ def test_any_node_answers_by_itself_one_page_after_the_other() -> None:
     assert nodes.forwarded == []
 
 
-def test_the_line_is_bounded_for_each_connection_and_in_all() -> None:
+def test_query_queue_is_bounded_per_connection_and_in_total() -> None:
     """What is beyond is OVERLOADED, and who came before is answered."""
     nodes = Nodes(1)
     leader = nodes.lead()
@@ -86,7 +86,7 @@ def test_the_line_is_bounded_for_each_connection_and_in_all() -> None:
     assert nodes.took(many[-1])[0][:2] == (1, Status.OVERLOADED)
 
 
-def test_nothing_is_read_for_who_is_gone() -> None:
+def test_nothing_is_read_for_a_closed_connection() -> None:
     """A connection that closed leaves the line, and the next one is served."""
     nodes = Nodes(1)
     leader = nodes.lead()
@@ -123,7 +123,7 @@ def test_an_answer_is_encoded_as_any_other() -> None:
     assert (read.records, read.scanned > 0) == (100, True)
 
 
-def test_what_cannot_be_read_is_an_answer() -> None:
+def test_read_failure_is_returned_as_an_answer() -> None:
     """No audit, a damaged one, a disk that fails: REFUSED with the cause. None of them ends the node."""
 
     class Broken:
@@ -203,7 +203,7 @@ def test_a_wrong_query_is_named(query: dict[str, str], field: str) -> None:
 
 
 @pytest.mark.parametrize("until", ["9999-12-31T00:00:00Z", "2256-01-01"])
-def test_a_time_beyond_all_records_is_one(until: str) -> None:
+def test_far_future_time_is_clamped(until: str) -> None:
     """Who wants all records up to now and later says so with any date; the next page has the same question."""
     page = http.records_page({"until": until})
     link = http.next_path(page, [(8, 2)])
@@ -213,7 +213,7 @@ def test_a_time_beyond_all_records_is_one(until: str) -> None:
     assert (page.until_us, again.until_us) == (limits.NUMBER_MAX, limits.NUMBER_MAX)
 
 
-def test_a_query_is_a_request_and_the_next_page_the_same_question() -> None:
+def test_query_fields_carry_over_to_the_next_page_link() -> None:
     """Every field arrives, a time with and without its zone; the link of the next page has them all."""
     query = {
         "resource": "a", "prefix": "ü&", "owner": "o", "token": "7", "operation": "acquire",

@@ -9,7 +9,7 @@ from tests.unit.audit.kit import records
 from tests.unit.replica.kit import make_replica
 
 
-def test_what_is_recorded_is_counted_when_its_job_is_done() -> None:
+def test_records_are_counted_when_their_job_completes() -> None:
     """Entries, commands, finished segments and gaps count then; until then their bytes are under way."""
     recorder = AuditRecorder(on=True)
     for recorded in records()[:20]:
@@ -31,7 +31,7 @@ def test_what_is_recorded_is_counted_when_its_job_is_done() -> None:
     assert recorder.finished == {"segment": 1, "gap": 1, "dropped": 0}
 
 
-def test_what_the_store_has_is_told_once_and_after_each_segment() -> None:
+def test_shipped_ranges_are_sent_on_change_and_after_each_segment() -> None:
     """At the start, when it changes, and when a segment was finished; never where nothing is shipped."""
     silent, recorder = AuditRecorder(on=True), AuditRecorder(on=True, ships=True)
     silent.shipped(((1, 9),))
@@ -47,7 +47,7 @@ def test_what_the_store_has_is_told_once_and_after_each_segment() -> None:
     assert (len(finished), silent.take_jobs(0)) == (1, [])
 
 
-def test_what_the_cluster_wants_at_the_limit_reaches_the_audit() -> None:
+def test_audit_full_setting_reaches_the_audit() -> None:
     """Once, when it changes: a node that starts later begins with it."""
     replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000, audit_ships=True)
     replica.turn(1, 1)
@@ -60,7 +60,7 @@ def test_what_the_cluster_wants_at_the_limit_reaches_the_audit() -> None:
     assert jobs == [AtLimitJob(refuse=True), AtLimitJob(refuse=False)]
 
 
-def test_what_was_dropped_is_counted_apart_and_told() -> None:
+def test_dropped_records_are_counted_separately_and_logged() -> None:
     """A look at the limits says what went before it was shipped, and whether acquires must wait.
 
     Not before it is known that the cluster wants them to.

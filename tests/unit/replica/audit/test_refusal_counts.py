@@ -36,7 +36,7 @@ def refuse(nodes: Nodes, conn: int, count: int) -> None:
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_an_interval_is_one_command(leads: bool) -> None:
+def test_refusals_of_an_interval_are_logged_as_one_command(leads: bool) -> None:
     """What any node refused is in every node's log when the interval is over: once, with how often, whom and since when."""
     nodes = Nodes()
     node = nodes.lead() if leads else (nodes.lead(), nodes.follower())[1]
@@ -56,7 +56,7 @@ def test_an_interval_is_one_command(leads: bool) -> None:
     assert len(logged(nodes)) == 1
 
 
-def test_the_table_is_as_before() -> None:
+def test_refusal_report_does_not_change_the_table() -> None:
     """The command changes nothing but the index that is applied."""
     nodes = Nodes(1)
     conn = nodes.connect(nodes.lead())
@@ -73,7 +73,7 @@ def test_the_table_is_as_before() -> None:
     assert (table.lookup("r"), table.session_count, table.token, table.version) == before
 
 
-def test_what_a_leader_refuses_of_a_followers_client_is_that_clients() -> None:
+def test_forwarded_refusal_is_attributed_to_the_client() -> None:
     """A leader's OVERLOADED to a request that a follower sent on names the client's address, and is the leader's."""
     nodes = Nodes()
     leader = nodes.lead()
@@ -116,7 +116,7 @@ def test_a_refused_hello_and_bad_bytes_are_counted() -> None:
     ]
 
 
-def test_ports_do_not_count() -> None:
+def test_refusals_are_grouped_by_host_without_port() -> None:
     """Connections of one host are one address."""
     nodes = Nodes(1)
     nodes.lead()
@@ -134,7 +134,7 @@ def test_ports_do_not_count() -> None:
 
 
 @pytest.mark.parametrize("hosts", [limits.REFUSALS_NAMED_MAX + 5, limits.REFUSALS_COUNTED_MAX + 70])
-def test_the_largest_are_named_and_the_rest_are_others(hosts: int) -> None:
+def test_largest_counts_are_listed_and_the_rest_grouped_as_other(hosts: int) -> None:
     """However many addresses there are: a report is bounded, no count is lost, and the most frequent has its name."""
     nodes = Nodes(1)
     nodes.lead()
@@ -193,7 +193,7 @@ def test_a_full_disk_has_no_room_for_reports() -> None:
     assert [(node, items) for node, _, items in logged(nodes)] == [(2, (reported,)), (1, (own,))]
 
 
-def test_a_report_that_finds_no_leader_any_more_is_let_go() -> None:
+def test_report_is_dropped_without_a_leader() -> None:
     """It is sent once: a node that stepped down meanwhile does not hand it on, so no count is there twice."""
     nodes = Nodes()
     old = nodes.lead()
@@ -220,13 +220,13 @@ def test_a_report_that_finds_no_leader_any_more_is_let_go() -> None:
         ((OVERLOADED, "queue", "", "h", 1),) * (limits.REFUSALS_REPORTED_MAX + 1),
     ],
 )
-def test_a_report_that_is_none_closes_the_link(items: Any) -> None:
+def test_malformed_report_closes_the_link(items: Any) -> None:
     """What no reader could name, or what is too much, does not get into the log."""
     with pytest.raises(BadFrame):
         peer_messages.decode(pack((peer_messages.REFUSALS, ((WALL_US, items),))))
 
 
-def test_a_report_comes_back_as_it_was() -> None:
+def test_report_round_trips() -> None:
     """What a follower encodes the leader decodes."""
     items = [(OVERLOADED, "queue", "p", "h", 3)]
 

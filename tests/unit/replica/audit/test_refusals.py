@@ -34,7 +34,7 @@ from tests.unit.replica.test_handshake import CALLEE, CLUSTER, HELLO
         (((99, 1),), "hello", "code: 99 is not a known request"),
     ],
 )
-def test_a_refused_hello_is_told_in_words(
+def test_refused_hello_gets_a_readable_reason(
     requests: tuple[Any, ...], reason: str, words: str
 ) -> None:
     """No tuple of Python's, and a reason of the table."""

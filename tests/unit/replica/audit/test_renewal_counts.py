@@ -36,7 +36,7 @@ def release(nodes: Nodes, conn: int, token: int) -> Any:
     return nodes.ask(conn, (RELEASE, 9, "r", token))[1]
 
 
-def test_a_release_carries_what_was_renewed_before() -> None:
+def test_release_carries_the_renewal_count() -> None:
     """In the same entry, before it; and the same on every node, since it is in the log."""
     nodes, _, conn, token = with_lock()
     renew_ok(nodes, conn, token, 3)
@@ -59,7 +59,7 @@ def test_a_refused_command_takes_no_count_away(principal: str, name: str) -> Non
     assert counted(nodes) == [(token, 3, (RELEASE,))]
 
 
-def test_an_expire_carries_what_was_renewed_before() -> None:
+def test_expire_carries_the_renewal_count() -> None:
     """The leader's own command too, and one that nobody renewed carries nothing."""
     nodes, leader, conn, token = with_lock(ttl_ms=500)
     renew_ok(nodes, conn, token, 2)
@@ -72,7 +72,7 @@ def test_an_expire_carries_what_was_renewed_before() -> None:
     assert nodes.replicas[leader].leadership.leases.renewals == {}
 
 
-def test_a_change_carries_the_count_and_the_release_what_came_after() -> None:
+def test_ttl_change_and_release_each_carry_their_own_renewal_count() -> None:
     """No renewal is counted twice."""
     nodes, _, conn, token = with_lock()
     renew_ok(nodes, conn, token, 2)
@@ -102,7 +102,7 @@ def test_locks_in_a_session_are_not_counted() -> None:
     assert counted(nodes) == []
 
 
-def test_a_new_leader_knows_of_its_own_alone() -> None:
+def test_new_leader_counts_only_its_own_renewals() -> None:
     """What the leader before it counted is lost: a lower bound, never too much."""
     nodes, _, conn, token = with_lock(ttl_ms=5_000)
     renew_ok(nodes, conn, token, 3)
@@ -114,7 +114,7 @@ def test_a_new_leader_knows_of_its_own_alone() -> None:
     assert counted(nodes) == [(token, 1, (RELEASE,))]
 
 
-def test_what_ends_otherwise_is_forgotten() -> None:
+def test_cancel_discards_the_renewal_count() -> None:
     """A cancel names no token and carries no count; nothing of it stays in memory."""
     nodes, leader, conn, token = with_lock()
     renew_ok(nodes, conn, token, 2)

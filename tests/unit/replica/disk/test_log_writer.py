@@ -88,7 +88,7 @@ def test_under_load_the_slices_of_a_segment_are_far_apart() -> None:
     assert node.slices_tried == 3
 
 
-def test_a_log_that_rests_gets_its_next_segment_at_once() -> None:
+def test_idle_log_preallocates_its_next_segment_at_once() -> None:
     """No write would come to ask for the next slice."""
     disk = MemoryDisk()
     node = Node(disk, slices=16)

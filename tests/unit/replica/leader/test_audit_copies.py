@@ -67,7 +67,7 @@ def test_a_dead_node_is_removed_whatever_it_has(is_noticed):
     assert nodes.removal(nodes.third) == "OK"
 
 
-def test_a_snapshot_voids_what_backfill_found_before_it():
+def test_snapshot_invalidates_earlier_backfill_results():
     nodes = Cluster()
     for node in (nodes.second, nodes.third):
         nodes.replicas[node].recorder.installed(7, None)

@@ -61,7 +61,7 @@ requests_of = st.lists(
 
 @settings(max_examples=examples(200))
 @given(groups=st.lists(requests_of, max_size=6), own=st.integers(0, 20))
-def test_what_is_decoded_is_what_apply_takes(
+def test_decoded_entry_equals_the_leaders_in_memory_batch(
     groups: list[list[tuple[object, ...]]], own: int
 ) -> None:
     """A follower that decodes the entry applies what the leader applies from memory, hooks beside."""
@@ -118,7 +118,7 @@ def test_a_batch_is_bounded_in_commands(clients: int) -> None:
     )
 
 
-def test_own_commands_leave_half_an_entry_to_who_asks_for_much() -> None:
+def test_leader_commands_leave_half_an_entry_for_heavy_clients() -> None:
     """Those requests are taken whatever else the entry has: together they would be a longer turn."""
     batcher, busy = Batcher(), origin()
     busy.in_flight = LIGHT_REQUESTS_MAX + 1
@@ -154,7 +154,7 @@ def numbers(batch: Batch) -> list[int]:
     return [group.origin.conn_id for group in batch.groups if group.origin]
 
 
-def test_who_asks_for_much_has_little_of_the_log_while_others_ask() -> None:
+def test_heavy_client_gets_a_small_share_under_contention() -> None:
     """What is in the log goes before what comes next: without a bound a lone request waits for a whole flood."""
     batcher = Batcher()
     frame = [(10, number, "r", 9) for number in range(1, HEAVY_COMMANDS_MAX // 2 + 1)]
@@ -172,7 +172,7 @@ def test_who_asks_for_much_has_little_of_the_log_while_others_ask() -> None:
     assert numbers(batcher.take()) == [1, 2]
 
 
-def test_who_asks_for_much_has_all_of_the_log_when_nobody_else_asks() -> None:
+def test_heavy_client_gets_the_whole_log_without_contention() -> None:
     """A batch job on an idle cluster is as fast as the cluster is."""
     batcher, flood = Batcher(), heavy(1)
     frame = [(10, number, "r", 9) for number in range(1, HEAVY_COMMANDS_MAX + 1)]
@@ -188,7 +188,7 @@ def test_who_asks_for_much_has_all_of_the_log_when_nobody_else_asks() -> None:
     assert sizes == [*bounded, *[BATCH_COMMANDS_MAX] * 34, HEAVY_COMMANDS_MAX]
 
 
-def test_a_connection_does_not_overtake_itself() -> None:
+def test_requests_of_a_connection_stay_in_order() -> None:
     """It asked for much and then for little: what it asked first is in the log first."""
     batcher, of = Batcher(), heavy(1)
     frame = [(10, number, "r", 9) for number in range(1, HEAVY_COMMANDS_MAX + 1)]
@@ -229,7 +229,7 @@ def test_drain_gives_back_everything() -> None:
     assert (bool(batcher), batcher.drain()) == (False, [])
 
 
-def test_an_envelope_of_the_leaders_own_has_no_principal() -> None:
+def test_leader_commands_have_no_principal() -> None:
     """Its commands are nobody's: they act by token and rev alone (L2)."""
     batcher = Batcher()
     batcher.command(SweepSession(0, 1))
@@ -237,7 +237,7 @@ def test_an_envelope_of_the_leaders_own_has_no_principal() -> None:
     assert unpack(batcher.take().data) == (("", "", (35, 0, 1)),)
 
 
-def test_counts_of_renewals_leave_with_the_commands_on_their_leases() -> None:
+def test_renewal_counts_are_attached_to_commands_on_their_leases() -> None:
     """They precede them once, in the leader's own group. The clients' bytes are unchanged."""
     batcher, of = Batcher(), origin()
     expire = (int(Op.EXPIRE_LOCK), 0, "e", 4, 1)
@@ -258,7 +258,7 @@ def test_counts_of_renewals_leave_with_the_commands_on_their_leases() -> None:
     assert ([group.hooks for group in batch.groups], renewals) == ([(None, "hook"), (), ()], {8: 6})
 
 
-def test_an_entry_of_nothing_else_has_no_counts() -> None:
+def test_entry_without_lease_commands_has_no_renewal_counts() -> None:
     """An acquire names no lease yet, whatever its slot and n are."""
     batcher, of = Batcher(), origin()
     add(batcher, of, (int(Op.ACQUIRE), 1, 9, 9, 9, "r", "o", 1_000, 0, None))

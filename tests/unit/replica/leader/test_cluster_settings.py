@@ -54,7 +54,7 @@ def test_a_change_holds_on_all_nodes_and_for_the_next_leader() -> None:
     )
 
 
-def test_while_a_members_build_does_not_know_it_nothing_is_changed() -> None:
+def test_setting_is_not_changed_while_a_member_lacks_support() -> None:
     """The log would hold a command that ends that member. The settings can be read all the same."""
     nodes = Nodes(versions=OLD)
     conn = nodes.connect(nodes.lead())
@@ -90,7 +90,7 @@ def test_a_change_under_way_when_leadership_ends_is_unknown() -> None:
     ("name", "value", "field"),
     [("locks_max", "7", "setting"), ("sessions_max", "0", "value"), ("audit_full", "no", "value")],
 )
-def test_what_is_no_setting_is_no_entry(name: str, value: str, field: str) -> None:
+def test_unknown_setting_is_not_logged(name: str, value: str, field: str) -> None:
     """The client is told which field is wrong, and the log does not grow."""
     nodes = cluster()
     conn = nodes.connect(nodes.leader())
@@ -105,7 +105,7 @@ def test_what_is_no_setting_is_no_entry(name: str, value: str, field: str) -> No
     )
 
 
-def test_nobody_waits_where_nobody_may() -> None:
+def test_waiter_limit_of_zero_refuses_the_first_waiter() -> None:
     """Of no waiters that are allowed not even the first is let in."""
     nodes = cluster()
     conn = nodes.connect(nodes.leader())

@@ -17,7 +17,7 @@ def announced(**versions: int) -> MemberVersions:
     return heard
 
 
-def test_the_highest_version_that_all_know_is_raised_once() -> None:
+def test_version_is_raised_once_to_the_highest_common_one() -> None:
     """A leader's command is on its way, or applied: it does not propose it again, and proposes a later one later."""
     heard = announced(n2=2, n3=3)
 
@@ -27,12 +27,12 @@ def test_the_highest_version_that_all_know_is_raised_once() -> None:
     assert (first, again, heard.to_raise(ALL, 2), heard.to_raise(ALL, 3)) == (2, 0, 3, 0)
 
 
-def test_a_member_that_has_said_nothing_knows_nothing() -> None:
+def test_member_without_a_reported_version_blocks_the_upgrade() -> None:
     """Silence of a learner or of a node that is down is not consent."""
     assert (announced(n2=3).to_raise(ALL, 1), announced(n2=3).to_raise(ALL[:2], 1)) == (0, 3)
 
 
-def test_what_a_member_said_is_over_with_its_link() -> None:
+def test_reported_version_is_dropped_with_the_link() -> None:
     """The process that calls again may be of an older build."""
     heard = announced(n2=3, n3=3)
     heard.lost(NodeId(3))
@@ -51,7 +51,7 @@ def test_a_new_leadership_proposes_again() -> None:
     assert heard.to_raise(ALL, 1) == 3
 
 
-def test_replicas_switch_when_the_last_member_has_said_so() -> None:
+def test_replicas_switch_once_the_last_member_reports_support() -> None:
     """Not with two of three; then all of them at one index, and the state stays one."""
     nodes = Nodes(versions=WITH_NEXT)
     leader = nodes.lead()

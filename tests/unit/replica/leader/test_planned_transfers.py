@@ -60,7 +60,7 @@ def with_preferences(*, leader="neutral", second="neutral", third="neutral"):
     return nodes, *ids
 
 
-def test_a_follower_ends_a_pause_whose_end_it_never_hears_of():
+def test_follower_ends_a_pause_if_the_end_message_is_lost():
     """Otherwise it would hold its clients' renewals for seconds, while their leases ran out."""
     nodes = Nodes()
     leader, follower = nodes.lead(), nodes.follower()

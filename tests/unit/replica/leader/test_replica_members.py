@@ -109,7 +109,7 @@ DOWN = {"keeps_up": False, "heard_us": 900_000}
         (GROWN, remove(4), {"n2": DOWN, "n3": DOWN}, GROWN.without(NodeId(4))),
     ],
 )
-def test_what_a_change_comes_to(
+def test_change_yields_new_membership_no_op_or_refusal(
     now: Membership, request_: Message, views: dict[str, Any], comes_to: Membership | str | None
 ) -> None:
     """The next members; nothing to do; or the cause of a refusal. Each names the incarnation that it means."""
@@ -321,7 +321,7 @@ def test_a_voter_that_was_removed_does_not_disturb() -> None:
     assert (nodes.leader(), nodes.replicas[leader].raft.term) == (leader, term)
 
 
-def test_a_node_that_a_member_calls_removed_says_so_until_it_hears_a_leader() -> None:
+def test_node_reported_as_removed_shows_it_until_it_hears_a_leader() -> None:
     """What one member says may be old: who hears a leader is a member, and what was said before that counts no more."""
     nodes = Nodes(3)
     leader = nodes.lead()

@@ -32,7 +32,9 @@ def write_slowly(nodes: Nodes, every_ms: dict[int, int], *, ms: int) -> None:
 @example(done=2, stall_ms=400, late_ms=60)
 @example(done=0, stall_ms=400, late_ms=60)
 @pytest.mark.slow
-def test_a_stall_of_all_disks_costs_no_leader(done: int, stall_ms: int, late_ms: int) -> None:
+def test_stall_of_all_disks_causes_no_leadership_transfer(
+    done: int, stall_ms: int, late_ms: int
+) -> None:
     """However many followers were done just before it, and if the leader is the last after it; and the next time again."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     followers = [node for node in nodes.replicas if node != leader]
@@ -54,7 +56,7 @@ def test_a_stall_of_all_disks_costs_no_leader(done: int, stall_ms: int, late_ms:
 
 @given(write_ms=st.integers(1, 400))
 @pytest.mark.slow
-def test_a_dead_disk_is_left_however_slow_the_others_are(write_ms: int) -> None:
+def test_leader_with_a_dead_disk_transfers_however_slow_the_others_are(write_ms: int) -> None:
     """After two writes of theirs, and one and a half timeouts."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     nodes.slow_disks = set(nodes.replicas)
@@ -66,7 +68,7 @@ def test_a_dead_disk_is_left_however_slow_the_others_are(write_ms: int) -> None:
     assert hand_overs(nodes) == 1
 
 
-def test_no_hand_over_where_the_majority_needs_this_disk() -> None:
+def test_no_transfer_if_the_quorum_needs_this_disk() -> None:
     """The other node could not be elected without it, and until then leases can be renewed here."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     nodes.frozen, nodes.slow_disks = {nodes.follower()}, {leader}
@@ -77,7 +79,7 @@ def test_no_hand_over_where_the_majority_needs_this_disk() -> None:
     assert (hand_overs(nodes), nodes.leader()) == (0, leader)
 
 
-def test_a_trial_takes_what_has_gathered_and_is_the_only_one() -> None:
+def test_slow_disk_gets_one_trial_batch_then_requests_are_refused() -> None:
     """Those clients are served by the others' disks. What comes later is for the next leader: queued writes have a bound."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     nodes.slow_disks = {leader}

@@ -51,7 +51,7 @@ def test_a_scan_that_is_abandoned_does_not_keep_the_table() -> None:
     assert sys.getrefcount(log.table) == before
 
 
-def test_a_new_leader_arms_each_kind_from_where_it_counts() -> None:
+def test_new_leader_arms_each_deadline_from_its_own_start_time() -> None:
     """Own leases, sessions, offers and waits from the election; the logged class from its stamp (L5, L6, L10, R5)."""
     log, session = table_with()
     log.acquire(session, "logged", slot=1, ttl_ms=60_000)
@@ -81,7 +81,7 @@ def test_a_new_leader_arms_each_kind_from_where_it_counts() -> None:
     assert dict(leases.waits.items()) == {wait_key(other, 0): ELECTED_US + 9 * S}
 
 
-def test_arming_takes_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_arming_runs_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """A turn arms a bounded number; what is not armed yet cannot expire (L5)."""
     monkeypatch.setattr(inherited, "ARM_SLICE", 3)
     log = Log()
@@ -109,7 +109,7 @@ def test_the_first_slices_are_small() -> None:
     assert armed == [inherited.FIRST_SLICE, 3 * inherited.FIRST_SLICE]
 
 
-def test_what_was_renewed_before_it_was_armed_keeps_the_later_deadline() -> None:
+def test_lease_renewed_before_arming_keeps_the_later_deadline() -> None:
     """A renewal that comes first arms from its receipt, but never before the full ttl from the election (L5)."""
     log, session = table_with()
     grant = log.table.lookup("r")
@@ -152,7 +152,7 @@ def test_each_lease_of_an_entry_has_its_own_ttl() -> None:
 # renewals (L3, L4)
 
 
-def test_nothing_moves_a_receipt_back() -> None:
+def test_older_renewal_does_not_move_a_deadline_back() -> None:
     """Renewals that waited go on with older receipts than one that did not: the latest counts (L3)."""
     log, session = table_with()
     grant = log.table.lookup("r")
@@ -200,7 +200,7 @@ def due(leases: Deadlines, log: Log, now_us: int) -> list[tuple[Any, ...]]:
     return [expire.fields() for expire in leases.due(log.table, now_us)]
 
 
-def test_what_is_due_is_proposed_once_with_the_rev_of_now() -> None:
+def test_due_expiry_is_proposed_once_with_the_current_rev() -> None:
     """Sessions and locks; while the Expire is in flight no second one is (L3)."""
     log, session = table_with()
     leases = elected(log)
@@ -221,7 +221,7 @@ def test_what_is_due_is_proposed_once_with_the_rev_of_now() -> None:
 
 
 @pytest.mark.parametrize("kind", ["lock", "session"])
-def test_arming_leaves_out_what_is_about_to_end(kind: str) -> None:
+def test_arming_skips_leases_with_an_expire_in_flight(kind: str) -> None:
     """A lease that came due before a new leader's slices came to it is not armed again beside its Expire (L3)."""
     log, session = table_with()
     leases = elected(log, armed=False)
@@ -307,7 +307,7 @@ def test_leases_end_in_the_order_of_their_deadlines(held: list[tuple[int, int]],
     assert ttls_s == sorted(ttl_s for ttl_s, _ in held)
 
 
-def test_what_ended_otherwise_is_not_proposed() -> None:
+def test_lease_that_already_ended_is_not_expired() -> None:
     """A lock or session that is over by the table has nothing left to expire."""
     log, session = table_with()
     leases = elected(log)
@@ -334,7 +334,7 @@ def test_an_expire_without_effect_leaves_the_lease_due(kind: str) -> None:
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 60_000])
-def test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_the_offer(
+def test_offer_expire_racing_its_first_renewal_leaves_no_offer_deadline(
     ttl_ms: int,
 ) -> None:
     """An offer's deadline is dropped once its first renewal is applied (L3, L10).
@@ -415,7 +415,7 @@ def test_a_due_item_names_its_lease() -> None:
 # at_expiry (L9)
 
 
-def test_at_expiry_leaves_a_deadline_as_it_is() -> None:
+def test_force_at_expiry_keeps_the_deadline() -> None:
     """An own lease runs out when it would have."""
     log, _ = table_with()
     leases = elected(log)
@@ -426,7 +426,7 @@ def test_at_expiry_leaves_a_deadline_as_it_is() -> None:
     assert dict(leases.locks.items()) == before
 
 
-def test_a_lock_cut_out_of_its_session_has_the_sessions_ttl_from_the_apply() -> None:
+def test_detached_lock_gets_the_session_ttl_from_apply_time() -> None:
     """From then on it has a deadline of its own (L9)."""
     log = Log()
     log.acquire(log.open(ttl_ms=10_000), "r", ttl_ms=0)
@@ -440,7 +440,7 @@ def test_a_lock_cut_out_of_its_session_has_the_sessions_ttl_from_the_apply() -> 
 @pytest.mark.parametrize(
     ("kind", "expected_us"), [("own", 1 * S), ("offer", 2 * S), ("logged", None)]
 )
-def test_at_expiry_on_what_is_not_armed_yet_gives_what_every_lease_has(
+def test_force_at_expiry_before_arming_gives_the_normal_deadline(
     kind: str, expected_us: int | None
 ) -> None:
     """A new leader that has not come to it gives it no more than its time: an offer min(ttl, 2 s) (L5, L6, L10)."""
@@ -468,7 +468,7 @@ def test_at_expiry_on_what_is_not_armed_yet_gives_what_every_lease_has(
 
 
 @pytest.mark.parametrize(("ttl_ms", "expected_us"), [(500, S // 2), (60_000, 2 * S), (0, 2 * S)])
-def test_an_offer_has_its_time_and_a_lock_taken_up_its_own(ttl_ms: int, expected_us: int) -> None:
+def test_offer_and_accepted_lock_have_their_own_deadlines(ttl_ms: int, expected_us: int) -> None:
     """Offered: min(ttl, 2 s); taken up: the lease from that entry's stamp, or none in a session (L10)."""
     log, _ = table_with()
     log.acquire(log.open(ttl_ms=30_000), "r", ttl_ms=ttl_ms, wait_ms=9_000)
@@ -538,7 +538,7 @@ def test_a_wait_that_ended_before_a_new_leader_came_to_it_hides_no_later_one(
     assert leases.waits_due(ELECTED_US + 210_000, 9) == [WaitTimeout(0, session, 2, 2)]
 
 
-def test_the_next_wake_up_is_that_of_the_first_of_all() -> None:
+def test_next_wakeup_is_the_earliest_deadline() -> None:
     """Locks, sessions and waits together."""
     log, session = table_with()
     leases = elected(log)

@@ -92,7 +92,7 @@ def command(rng: random.Random, table: LockTable, n: int) -> tuple[Any, ...]:
 
 
 @pytest.mark.parametrize("seed", range(24))
-def test_leases_that_are_armed_late_end_when_they_would(seed: int) -> None:
+def test_lazily_armed_leases_expire_at_the_same_time(seed: int) -> None:
     """Renewed, changed, forced, cut, offered or left alone between two looks at the table, over several elections."""
     rng = random.Random(seed)
     ahead_us, logged_ms = rng.choice((0, S, 60 * S)), rng.choice((0, 60_000, 3_600_000))

@@ -13,7 +13,7 @@ gaps_of = st.lists(
 
 
 @given(start=st.integers(0, 10**12), gaps=gaps_of)
-def test_it_is_the_sum_of_the_short_gaps(start: int, gaps: list[int]) -> None:
+def test_lease_clock_sums_only_short_gaps(start: int, gaps: list[int]) -> None:
     """A turn that took longer than 50 ms does not count at all; the longest is kept for the metric."""
     clock = LeaseClock()
     clock.read(start)
@@ -27,7 +27,7 @@ def test_it_is_the_sum_of_the_short_gaps(start: int, gaps: list[int]) -> None:
 
 
 @pytest.mark.parametrize("own_us", [0, 40_000])
-def test_a_new_leader_goes_on_from_the_log(own_us: int) -> None:
+def test_new_leader_continues_the_lease_clock_from_the_log(own_us: int) -> None:
     """Also when its own clock is ahead: a lease of the logged class would end early by the difference."""
     clock = LeaseClock()
     clock.read(0)

@@ -87,7 +87,7 @@ def test_a_turn_ends_no_more_groups_than_its_entry_needs() -> None:
     assert sum(not group.is_intact for group in groups) == 2
 
 
-def test_one_member_does_not_keep_the_memory_of_a_thousand() -> None:
+def test_shrunken_group_frees_its_memory() -> None:
     """Otherwise requests that share all leases but one would each leave that much behind."""
     timers = LockTimers()
     group = timers.gather(leases(range(1_000)), 0)

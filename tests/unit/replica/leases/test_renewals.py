@@ -117,7 +117,7 @@ def told(story: list[Step], *, together_min: int) -> list[tuple[Any, ...]]:
 @example([("renew", ALIKE), ("slow disks", True), ("shorten", 6), ("renew", ALIKE), ("wait", 60)])
 @example([("renew", ALIKE), ("wait", 60), ("renew", (6,)), ("wait", 60), ("renew", ALIKE)])
 @pytest.mark.slow
-def test_leases_fare_together_as_they_do_alone(story: list[Step]) -> None:
+def test_grouped_renewals_behave_like_single_ones(story: list[Step]) -> None:
     """The same answers at the same time, the same deadlines, and the same counts for the audit (L3, L4, L6, R8)."""
     together = told(story, together_min=1)
 
@@ -155,7 +155,7 @@ def test_a_lease_is_read_in_the_table_once_and_forgotten_at_its_end() -> None:
     assert (renewed, sum(map(bool, locks.known(tokens)))) == (([Status.OK] * 4, 4), 1)
 
 
-def test_a_request_that_comes_again_touches_no_single_lease() -> None:
+def test_repeated_request_touches_no_individual_lease() -> None:
     """None of its leases is decoded or validated, and its group stays as it is."""
     world, many = Story(), ALIKE * 40
     world.do(10, "renew", many)
@@ -170,7 +170,7 @@ def test_a_request_that_comes_again_touches_no_single_lease() -> None:
     assert [item[0] for item in world.seen()[0][12][3]] == [Status.OK] * 80
 
 
-def test_groups_are_work_of_a_turn_however_small() -> None:
+def test_small_groups_count_towards_the_work_limit() -> None:
     """Each few leases of a request may have another ttl. Too few of one go alone."""
     world = Story()
     leases = world.nodes.replicas[world.leader].leadership.leases

@@ -45,7 +45,7 @@ def test_a_renewal_counts_from_its_receipt() -> None:
     )
 
 
-def test_input_of_a_turn_comes_before_what_is_due_in_it() -> None:
+def test_input_is_handled_before_expiries_of_the_same_turn() -> None:
     """A renewal that lies unread when its lease comes due is read first: no Expire is proposed (L3)."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
     index = nodes.replicas[leader].raft.last_index
@@ -58,7 +58,7 @@ def test_input_of_a_turn_comes_before_what_is_due_in_it() -> None:
     assert (held(nodes), nodes.replicas[leader].raft.last_index) == (True, index)
 
 
-def test_a_renewal_that_waits_for_its_turn_comes_before_what_came_due_after_it(
+def test_queued_renewal_precedes_later_expiries(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It came in time, behind so much else that its turn is after the deadline: no Expire is proposed (L3)."""
@@ -172,7 +172,7 @@ def test_a_keep_alive_waits_for_the_expire_of_its_session() -> None:
     )
 
 
-def test_an_expire_that_met_a_change_leaves_the_lease_with_its_new_deadline() -> None:
+def test_expire_racing_a_ttl_change_keeps_the_new_deadline() -> None:
     """Behind a change of the ttl in the log it has no effect, and the lease goes on by the new ttl (L2, L3)."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
     rev = nodes.table().lookup("r").rev  # type: ignore[union-attr]
@@ -213,7 +213,7 @@ def test_a_renewal_is_answered_by_a_quorum_only() -> None:
     )
 
 
-def test_a_deposed_leader_that_does_not_know_it_confirms_nothing() -> None:
+def test_deposed_leader_confirms_no_renewal() -> None:
     """While another leads and grants, the old one answers no check by its own table (L4)."""
     nodes, old, conn, token = with_lock(ttl_ms=10_000)
     nodes.frozen.add(old)
@@ -232,7 +232,7 @@ def test_a_deposed_leader_that_does_not_know_it_confirms_nothing() -> None:
     )
 
 
-def test_one_round_serves_all_that_came_before_it() -> None:
+def test_one_read_index_round_serves_all_earlier_requests() -> None:
     """Renewals of one turn cost one round, and no entry in the log (L4)."""
     nodes, leader, conn, token = with_lock()
     replica = nodes.replicas[leader]
@@ -320,7 +320,7 @@ def test_a_slot_that_waits_again_times_out_again(between: str) -> None:
 # what goes on by itself (decision 9)
 
 
-def test_what_a_session_leaves_is_handed_on_by_the_leader() -> None:
+def test_leader_sweeps_the_locks_of_an_ended_session() -> None:
     """The end of a session passes its locks to who waits, without anybody asking (guarantees 5 and 7)."""
     nodes = Nodes()
     leader = nodes.lead()

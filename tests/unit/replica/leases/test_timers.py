@@ -170,7 +170,7 @@ def test_timers_agree_with_a_dict(seed: int, monkeypatch: pytest.MonkeyPatch) ->
     model.run(model.common())
 
 
-def test_what_is_overdue_comes_in_the_order_of_its_deadlines() -> None:
+def test_overdue_timers_come_in_deadline_order() -> None:
     """A key that was extended does not come at its old time, before keys of other pages."""
     timers = Timers[str]()
     timers.arm(0, "extended", 0)

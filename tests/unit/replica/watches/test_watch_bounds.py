@@ -27,7 +27,7 @@ def nodes() -> Nodes:
     return nodes
 
 
-def test_a_cursor_that_is_too_old_gets_the_holders_anew(nodes, monkeypatch):
+def test_too_old_cursor_resends_the_holders(nodes, monkeypatch):
     monkeypatch.setattr(limits, "WATCH_HISTORY_SIZE_MAX", 2_000)
     observer, ann = watching(nodes, "r"), Locker(nodes)
     ann.hold("r")
@@ -37,7 +37,7 @@ def test_a_cursor_that_is_too_old_gets_the_holders_anew(nodes, monkeypatch):
     assert told(observer.drain()) == ["reset too_old", "holder r", "synced"]
 
 
-def test_a_surge_of_changes_is_told_but_not_kept(nodes, monkeypatch):
+def test_surge_of_changes_is_delivered_but_not_retained(nodes, monkeypatch):
     monkeypatch.setattr(limits, "WATCH_HISTORY_PER_S_MAX", 10)
     monkeypatch.setattr(limits, "WATCH_HISTORY_BURST_MAX", 8)
     steady, moving, ann = watching(nodes, "r"), watching(nodes, "r"), Locker(nodes)
@@ -55,7 +55,7 @@ def test_a_surge_of_changes_is_told_but_not_kept(nodes, monkeypatch):
 
 
 @pytest.mark.parametrize("cursor", [Cursor("another", 1, 0), Cursor(CLUSTER_ID, 10**9, 0)])
-def test_a_cursor_of_another_log_gets_the_holders_anew(nodes, cursor):
+def test_cursor_of_another_log_resends_the_holders(nodes, cursor):
     Locker(nodes).hold("r")
     observer = Observer(nodes, "r", cursor=cursor)
     observer.open()
@@ -87,7 +87,7 @@ def test_a_stopping_node_sends_the_latest_cursor(nodes):
     assert observer.reader.cursor.log_index == nodes.replicas[node].applied_index + 1
 
 
-def test_a_snapshot_that_skips_entries_gives_the_holders_anew(nodes):
+def test_snapshot_that_skips_entries_resends_the_holders(nodes):
     node = nodes.follower()
     observer = watching(nodes, "r", node)
     resumer = Observer(nodes, "r", cursor=observer.reader.cursor)
@@ -107,7 +107,7 @@ def test_a_snapshot_that_skips_entries_gives_the_holders_anew(nodes):
 
 
 @pytest.mark.parametrize("bound", ["WATCH_BACKLOG_SIZE_MAX", "WATCH_BACKLOGS_SIZE_MAX"])
-def test_a_slow_watcher_gets_the_holders_anew_and_delays_nobody(nodes, monkeypatch, bound):
+def test_slow_watcher_is_reset_and_delays_no_other(nodes, monkeypatch, bound):
     monkeypatch.setattr(limits, bound, 3_000)
     slow, quick, ann = watching(nodes, "r"), watching(nodes, "r"), Locker(nodes)
     watches, sizes = nodes.replicas[nodes.leader()].watches, []

@@ -67,7 +67,7 @@ def test_a_watch_of_a_name_sees_no_longer_name_and_prefixes_may_nest(nodes):
     ]
 
 
-def test_every_kind_of_change_and_cause_is_told(nodes):
+def test_every_kind_of_change_and_cause_is_reported(nodes):
     """An offer that was never taken up says so when it ends, so no observer takes it for a leader."""
     observer, ann, bob = watching(nodes, "r", nodes.follower()), Locker(nodes), Locker(nodes)
     token = ann.hold("r")

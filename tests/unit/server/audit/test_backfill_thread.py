@@ -92,7 +92,7 @@ def _files(folder: Path) -> dict[str, bytes]:
     }
 
 
-def test_a_gap_is_filled_in_parts_from_who_has_the_segments(node: Lacking) -> None:
+def test_gap_is_filled_in_parts_from_a_peer_with_the_segments(node: Lacking) -> None:
     """The very bytes, no gap, and the pace is told of every byte: once as it comes, once as it is checked."""
     audit_on(node.has[3]).append(records())
 
@@ -104,7 +104,7 @@ def test_a_gap_is_filled_in_parts_from_who_has_the_segments(node: Lacking) -> No
     assert node.asked > 2 * steps
 
 
-def test_what_a_member_forges_is_thrown_away_and_another_one_asked(node: Lacking) -> None:
+def test_forged_segment_is_discarded_and_another_peer_asked(node: Lacking) -> None:
     """One gives bytes that no hash vouches for, and is counted; the other one has the right ones."""
     for disk in node.has.values():
         audit_on(disk).append(records())
@@ -117,7 +117,7 @@ def test_what_a_member_forges_is_thrown_away_and_another_one_asked(node: Lacking
 
 
 @pytest.mark.parametrize("how", ["forges", "lost", "lacks"])
-def test_a_gap_that_nobody_fills_stays_noted(node: Lacking, how: str) -> None:
+def test_unfillable_gap_keeps_its_marker(node: Lacking, how: str) -> None:
     """Members that forge, do not answer, or have deleted theirs: the directory is what it was."""
     before = _files(node.folder)
     for peer, disk in node.has.items():
@@ -133,7 +133,7 @@ def test_a_gap_that_nobody_fills_stays_noted(node: Lacking, how: str) -> None:
     assert (node.filler.refused > 0) == (how == "forges")
 
 
-def test_what_the_others_still_have_is_fetched(node: Lacking) -> None:
+def test_segments_that_peers_still_have_are_fetched(node: Lacking) -> None:
     """They have deleted their oldest: the gap ends where theirs begins."""
     keep = RetentionPolicy(size=sum(map(len, twin_files().values())) * 2 // 3)
     audit_on(node.has[2], keep=keep).append(records())
@@ -145,7 +145,7 @@ def test_what_the_others_still_have_is_fetched(node: Lacking) -> None:
     assert (report.damages, len(report.gaps)) == ([], 1)
 
 
-def test_a_gap_where_the_chain_began_anew_is_not_filled(node: Lacking) -> None:
+def test_gap_at_a_chain_restart_is_not_filled(node: Lacking) -> None:
     """No hash on this node says what would belong there."""
     audit_on(node.has[2]).append(records())
     for path in node.folder.iterdir():
@@ -155,7 +155,7 @@ def test_a_gap_where_the_chain_began_anew_is_not_filled(node: Lacking) -> None:
     assert (node.log.kept.gaps, node.fill_up(), node.filler.refused) == (1, 0, 0)
 
 
-def test_a_disk_with_little_room_takes_nothing_in(
+def test_nothing_is_fetched_on_a_nearly_full_disk(
     node: Lacking, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What is fetched must never be what fills the disk."""
@@ -165,7 +165,7 @@ def test_a_disk_with_little_room_takes_nothing_in(
     assert node.fill_up() == 0
 
 
-def test_what_has_no_place_is_not_fetched(node: Lacking) -> None:
+def test_segment_that_would_not_be_kept_is_not_fetched(node: Lacking) -> None:
     """What this node keeps for its store fills the limit: the header is asked for, and no segment moves in vain."""
     audit_on(node.has[2]).append(records())
     kept = node.log.kept._replace(held=RetentionPolicy().size)
@@ -220,7 +220,7 @@ def test_only_a_member_gets_a_part(ask: AuditAsk, reason: str | None) -> None:
     assert (refusal.reason if refusal is not None else None) == reason
 
 
-def test_a_part_is_read_beside_the_pages(node: Lacking) -> None:
+def test_segment_part_is_read_by_the_query_thread(node: Lacking) -> None:
     """By the same thread; a node without an audit has none."""
     audit_on(node.has[2]).append(records())
     last = next(int(name[27:47]) for name in twin_files())

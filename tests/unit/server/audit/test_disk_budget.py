@@ -23,7 +23,7 @@ CONFIG = ServerConfig(node_id=1, data_dir=Path("data"))
         ({"snapshot-1.snap": 1_024, "snapshot.saving": 1_000}, 6 * 64 + 280),
     ],
 )
-def test_what_the_log_and_snapshots_have_counts_towards_what_they_need(
+def test_reserved_size_accounts_for_existing_log_and_snapshots(
     files_mib: dict[str, int], reserved_mib: int
 ) -> None:
     """So the audit's share stays the same while log segments come and go."""

@@ -102,7 +102,7 @@ def spans_of(shipping: ShipperSupervisor) -> tuple[tuple[int, int], ...] | None:
     return shipping.spans
 
 
-def test_what_the_store_has_is_still_known_when_the_shipper_starts_anew() -> None:
+def test_shipped_ranges_survive_a_shipper_restart() -> None:
     """None has seen it: None. One that has not seen it yet does not make the node forget what the one before it saw."""
     shipping = ShipperSupervisor(saying([[1, 9]], None), NOWHERE)
 
@@ -142,7 +142,7 @@ def test_a_shipper_that_does_not_listen_delays_nobody() -> None:
     "line",
     [{"event": "failed", "kind": "new", "why": "w"}, {"event": "stands"}, {"event": "shipped"}],
 )
-def test_a_shipper_that_says_what_nobody_understands_is_started_again(line: dict[str, str]) -> None:
+def test_shipper_with_unparsable_output_is_restarted(line: dict[str, str]) -> None:
     """The thread goes on: it once ended with the first such line, and nothing was shipped any more."""
     text = f"import sys\nprint({json.dumps(json.dumps(line))}, flush=True)\nsys.stdin.read()"
     shipping = ShipperSupervisor(program(text), NOWHERE)

@@ -13,7 +13,7 @@ from raftlock.server.config.schema import ConfigError
     ("said", "host"),
     [("", "10.0.0.1"), ("0.0.0.0", "0.0.0.0"), ("::", "::"), ("[::]", "::"), ("n1", "n1")],
 )
-def test_a_host_to_listen_at(said: str, host: str) -> None:
+def test_listen_host_is_parsed(said: str, host: str) -> None:
     """Brackets may stand around an address of IPv6, as in all other fields."""
     config = ServerConfig(
         node_id=1, data_dir=Path("x"), client_address="10.0.0.1:7401", listen_host=said
@@ -60,7 +60,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("data_dir", "/var/lib/raftlock/\r\n", Path("/var/lib/raftlock")),
     ],
 )
-def test_a_value_means_what_its_clean_form_means(field: str, written: Any, meant: Any) -> None:
+def test_values_are_normalized(field: str, written: Any, meant: Any) -> None:
     """Case, surrounding white space, quoted numbers and booleans for on and off are unambiguous."""
     assert getattr(config_with(**{field: written}), field) == meant
 
@@ -93,7 +93,7 @@ def test_a_tilde_is_the_home_directory_in_every_path(home: Path) -> None:
         ("http_hosts", "https://locks.example.com", "leave out the scheme and the port"),
     ],
 )
-def test_a_value_that_cannot_be_meant_is_refused(field: str, written: str, says: str) -> None:
+def test_invalid_value_is_refused(field: str, written: str, says: str) -> None:
     """Before anything is created or bound, with the field and the cause."""
     with pytest.raises(ConfigError, match=f"^{field}: .*{says}"):
         config_with(**{field: written})

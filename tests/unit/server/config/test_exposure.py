@@ -65,7 +65,7 @@ def test_every_port_beyond_loopback_needs_authentication(
         ({CLIENT: "localhost.example.com:1"}, [CLIENT]),
     ],
 )
-def test_what_counts_is_where_a_port_is_bound(values: dict[str, str], ports: list[str]) -> None:
+def test_exposure_depends_on_the_bind_address(values: dict[str, str], ports: list[str]) -> None:
     """Not what it advertises. listen_host does not apply to HTTP."""
     assert open_ports(config_with(**values)) == ports
 

@@ -230,7 +230,7 @@ def test_a_url_with_a_private_ca_and_a_bearer_token(tmp_path):
     assert sent == ["Bearer first", "Bearer second", "Bearer second"]
 
 
-def test_what_is_wrong_with_a_jwks_is_named(tmp_path):
+def test_jwks_errors_are_named(tmp_path):
     short = Signer("short", "RS256", rsa.generate_private_key(65537, 1024))
     for document, words in [
         ([], "not a JWKS"),

@@ -153,7 +153,7 @@ def test_a_command_may_get_its_ca_through_a_pipe(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("missing", ["tls_cert", "tls_key", "tls_ca"])
-def test_the_three_go_together(tmp_path: Path, missing: str) -> None:
+def test_cert_key_and_ca_are_required_together(tmp_path: Path, missing: str) -> None:
     """A node with half of them would speak no TLS, or with anybody."""
     files = {"tls_cert": "c", "tls_key": "k", "tls_ca": "a", missing: ""}
 
@@ -163,7 +163,7 @@ def test_the_three_go_together(tmp_path: Path, missing: str) -> None:
     assert caught.value.field == missing
 
 
-def test_one_signer_of_a_family_is_believed_alone(tmp_path: Path) -> None:
+def test_intermediate_ca_is_trusted_without_its_siblings(tmp_path: Path) -> None:
     """Members and clients may have signers below the same one: a client's certificate makes no member."""
     family = Signer(tmp_path, "family")
     members, clients = family.below("members"), family.below("clients")
@@ -224,7 +224,7 @@ def names_shown(by: Certificates, signer: Signer) -> str:
     return common_name(client.getpeercert())
 
 
-def test_a_file_that_goes_as_it_is_read_changes_nothing(
+def test_file_deleted_during_reload_changes_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who asks gets the earlier contexts: an error would end a member's link for good."""
@@ -269,7 +269,7 @@ def test_new_files_are_used_and_bad_ones_are_not(
     assert [record.event for record in caplog.records] == ["tls_unreadable", "tls_read_again"]  # type: ignore[attr-defined]
 
 
-def test_a_certificate_that_ends_soon_is_told_once_a_day(
+def test_expiring_certificate_is_logged_once_a_day(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Open connections outlast it: without a word it would show at the next restart, of all nodes at once."""
@@ -295,7 +295,7 @@ def test_a_certificate_that_ends_soon_is_told_once_a_day(
     assert soon == [{"tls_cert": 3}, {}]
 
 
-def test_the_end_of_a_certificate_is_what_openssl_says(tmp_path: Path) -> None:
+def test_certificate_expiry_matches_openssl(tmp_path: Path) -> None:
     """Before and after 2050 it is written in two ways; of several in a file the first to end counts."""
     signer = Signer(tmp_path, "s")
     ends = [datetime(year, 2, 3, 4, 5, 6, tzinfo=UTC) for year in (2031, 2049, 2050, 2120)]

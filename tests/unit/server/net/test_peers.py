@@ -48,7 +48,7 @@ def port_of(node: Any, store: Any) -> tuple[PeerListener, Peers]:
     return PeerListener(node, store, peers), peers
 
 
-def test_who_calls_while_a_node_starts_is_cut_off() -> None:
+def test_peer_that_connects_during_startup_is_disconnected() -> None:
     """Its port listens before it takes part: a member's hello gets no answer, and the member calls again."""
     store = SimpleNamespace(cluster_id=cluster_id_of(MEMBERS), incarnation="2" * 32, node_id=2)
     listener, _ = port_of(SimpleNamespace(replica=None), store)
@@ -62,7 +62,7 @@ def test_who_calls_while_a_node_starts_is_cut_off() -> None:
     assert (caller.sent, caller.aborted, caller.tag) == ([], True, NO_NODE)
 
 
-async def test_a_member_is_asked_only_while_its_answer_would_come(
+async def test_member_is_asked_only_while_its_inbound_link_is_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It answers on its own call: after a reset of that one alone, what is sent on would get no answer (R7)."""
@@ -124,7 +124,7 @@ def test_only_members_are_told_the_etcd_address(
     assert [handshake.decode(answer).etcd_address for answer in caller.sent] == [told]
 
 
-async def test_a_new_member_may_call_while_a_node_stops() -> None:
+async def test_new_member_may_connect_while_a_node_stops() -> None:
     """It is called back, by one link more than there were when the node began to end them. That one ends with the loop."""
     peers = Peers(cast(Any, None), cast(Any, None), jitter=lambda: 0.5)
     ended: list[int] = []
@@ -144,7 +144,7 @@ async def test_a_new_member_may_call_while_a_node_stops() -> None:
     assert ended == [1, 3]
 
 
-def test_a_caller_with_tls_is_told_as_such() -> None:
+def test_tls_peer_on_a_plain_port_is_reported() -> None:
     """Its handshake is no frame of 369,295,618 bytes, which is what its first four bytes say."""
     size = int.from_bytes(ssl_hello()[:4], "big")
 
@@ -213,7 +213,7 @@ async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
     assert (accepted.accepted, taken) == (True, [command.cluster_id])
 
 
-def test_a_member_is_called_where_either_membership_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dialing_alternates_between_both_known_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who was down, or is new, knows old addresses; a caller may know old ones, too. So they take turns."""
     raft = SimpleNamespace(membership=MEMBERS, committed_membership=MEMBERS)
     log_throttle = SimpleNamespace(warn=lambda *_, **__: None)
@@ -235,7 +235,7 @@ def test_a_member_is_called_where_either_membership_has_it(monkeypatch: pytest.M
     assert called == ["n1:7411", "n9:7411", "n1:7411"]
 
 
-async def test_a_caller_that_goes_while_a_node_stops_is_no_bug() -> None:
+async def test_peer_disconnect_during_shutdown_raises_no_error() -> None:
     """Where nodes are stopped together, one that this node knew by its call alone takes its link with it."""
     known = MEMBERS.get(NodeId(1))
     assert known is not None

@@ -54,11 +54,11 @@ def test_jobs_come_back_in_order() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="threads have names there")
-def test_the_system_knows_the_thread_by_its_name() -> None:
+def test_thread_has_an_os_name() -> None:
     assert {name for _, name in results_of(3)} == {"raftlock-disk"}
 
 
-async def test_a_loop_that_gives_way_lets_a_job_end() -> None:
+async def test_yielding_loop_lets_a_job_finish() -> None:
     """With a switch interval beyond the test's end the thread never asks for the interpreter, as beside short turns."""
     runner, interval = Mock(), sys.getswitchinterval()
     thread = DiskThread[int](runner, name="raftlock-disk", done=Mock(), failed=Mock())
@@ -77,7 +77,7 @@ async def test_a_loop_that_gives_way_lets_a_job_end() -> None:
     assert was_run
 
 
-async def test_a_loop_gives_way_only_while_there_is_a_job(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_loop_yields_only_while_a_job_is_pending(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else every chore would take longer for nothing."""
     clock = Mock()
     monkeypatch.setattr(disk_thread, "time", clock)

@@ -21,7 +21,7 @@ def _collector_as_before() -> Iterator[None]:
     gc.enable()
 
 
-async def test_what_is_young_is_looked_at_when_it_is_much() -> None:
+async def test_young_generation_is_collected_above_a_threshold() -> None:
     """A burst of grants is looked at in parts, not all of it a second later."""
     gc_policy.begin(asyncio.get_running_loop())
     kept = [[] for _ in range(gc_policy.YOUNG_MAX // 2)]  # type: list[list[int]]
@@ -33,7 +33,7 @@ async def test_what_is_young_is_looked_at_when_it_is_much() -> None:
     assert (few > gc_policy.YOUNG_MAX // 4, gc.get_count()[0] < 100) == (True, True)
 
 
-async def test_what_there_was_at_the_start_is_never_looked_at() -> None:
+async def test_startup_objects_are_never_scanned() -> None:
     """A full table costs no look, not a first one either."""
     gc.disable()
     looks = gc.get_stats()
@@ -50,7 +50,7 @@ async def test_the_collector_does_not_run_by_itself() -> None:
     assert not gc.isenabled()
 
 
-async def test_a_bucket_is_not_young_again_when_it_gets_a_record() -> None:
+async def test_bucket_does_not_rejoin_the_young_generation_on_insert() -> None:
     """The collector would look through all of it, and there are thousands."""
     bucket = LockTable().grants.buckets[0]
     bucket["old"] = b"packed"
@@ -79,7 +79,7 @@ def test_old_objects_are_never_scanned_by_an_incremental_collector(
     assert asked == [0, 0]
 
 
-async def test_a_young_cycle_is_freed_by_the_next_look() -> None:
+async def test_young_cycle_is_freed_by_the_next_collection() -> None:
     """However many objects are old."""
     gc_policy.begin(asyncio.get_running_loop())
     old, survived = [], 0
@@ -95,7 +95,7 @@ async def test_a_young_cycle_is_freed_by_the_next_look() -> None:
 
 
 @pytest.mark.skipif(sys.version_info < (3, 14, 5), reason="its collector has one young generation")
-def test_what_outlives_a_look_is_looked_at_once_more() -> None:
+def test_survivors_are_scanned_once_more() -> None:
     """A cycle that was still in use at its first look is freed by a later one."""
     due: list[Callable[[], None]] = []
     loop: Any = SimpleNamespace(call_later=lambda _, look: due.append(look))

@@ -36,7 +36,7 @@ class Loop:
 
 
 @given(st.lists(st.tuples(st.integers(0, 5_000), st.integers(1, 40_000)), min_size=1, max_size=30))
-def test_it_calls_at_the_time_that_was_set_last(steps: list[tuple[int, int]]) -> None:
+def test_timer_fires_at_the_latest_set_time(steps: list[tuple[int, int]]) -> None:
     """Once, never early, and at most the millisecond late that the loop counts in."""
     loop = Loop()
     rang: list[int] = []
@@ -52,7 +52,7 @@ def test_it_calls_at_the_time_that_was_set_last(steps: list[tuple[int, int]]) ->
     assert [0 <= at - due_us < 1_000 for at in rang] == [True]
 
 
-def test_putting_it_off_needs_no_timer() -> None:
+def test_postponing_creates_no_new_timer() -> None:
     """A busy node takes thousands of turns a second, and each of them puts the next one off."""
     loop = Loop()
     alarm = TurnTimer(loop, clock=lambda: loop.now_us, due=lambda: None)  # type: ignore[arg-type]

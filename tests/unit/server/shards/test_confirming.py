@@ -91,7 +91,7 @@ def replace_one(rng, old, current, running):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_no_replaced_cluster_is_confirmed_whoever_restarts_and_whoever_is_heard(seed):
+def test_replaced_cluster_is_never_confirmed_under_any_schedule(seed):
     rng = random.Random(seed)
     current, replaced = formed(rng.choice([2, 3, 3, 4])), []
     running = dict.fromkeys(current)

@@ -81,7 +81,7 @@ granted("a callback that outlives its block acquires anew", async ({ client }) =
   assert.equal(await call, 51);
 });
 
-granted("a claim that the caller's own locks keep out is a Deadlock at once", async (it) => {
+granted("a claim blocked by the caller's own locks throws Deadlock at once", async (it) => {
   const { node, client } = it;
   const nested = (outer, inner) =>
     thrown(() => client.withLock("x", outer, () => client.withLock("x", inner, tokenOf)));
@@ -102,7 +102,7 @@ granted("a claim that the caller's own locks keep out is a Deadlock at once", as
 });
 
 for (const how of ["an event", "a retry"]) {
-  granted(`a deadlock from ${how} has its cycle in words`, async ({ node, client }) => {
+  granted(`a deadlock from ${how} describes its cycle`, async ({ node, client }) => {
     node.script[Op.ACQUIRE_CLAIMS] = (session, slot, n) => {
       if (how === "a retry") return [Status.DEADLOCK, true, 1, CYCLE];
       node.push(Event.DEADLOCK, session, 1, slot, n, CYCLE);

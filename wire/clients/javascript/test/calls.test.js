@@ -273,7 +273,7 @@ ruled("one signal may end many acquires without a warning", async ({ node, clock
   assert.deepEqual(warnings, []);
 });
 
-test("a client without a name is called by user, host and process", async () => {
+test("the default client name is user, host and process", async () => {
   const client = new Client({ endpoints: "127.0.0.1:7401" });
   const { LOGNAME, USER, LNAME, USERNAME } = process.env;
   const user = LOGNAME || USER || LNAME || USERNAME || os.userInfo().username;
@@ -282,7 +282,7 @@ test("a client without a name is called by user, host and process", async () => 
   assert.equal(client.owner, `${user}@${os.hostname()}:${process.pid}`);
 });
 
-test("a certificate that is none is refused at once", () => {
+test("an invalid certificate is refused at once", () => {
   const wrong = { cert: "none", key: "none" };
 
   assert.throws(
@@ -291,7 +291,7 @@ test("a certificate that is none is refused at once", () => {
   );
 });
 
-test("a `connect` that throws is a node that cannot be reached", async () => {
+test("a `connect` that throws counts as an unreachable node", async () => {
   const connect = () => {
     throw new Error("no way there");
   };
@@ -303,7 +303,7 @@ test("a `connect` that throws is a node that cannot be reached", async () => {
   assert.match(error.message, /fake:1: no way there/);
 });
 
-test("RAFTLOCK_ENDPOINTS that is empty is as one that is not set", () => {
+test("an empty RAFTLOCK_ENDPOINTS counts as unset", () => {
   const { RAFTLOCK_ENDPOINTS: before } = process.env;
   process.env.RAFTLOCK_ENDPOINTS = "";
   try {
@@ -317,7 +317,7 @@ test("RAFTLOCK_ENDPOINTS that is empty is as one that is not set", () => {
   }
 });
 
-test("an HTTP port is called none of a client", async () => {
+test("an HTTP port is reported as not a client port", async () => {
   const server = net.createServer((socket) => {
     socket.on("error", () => {});
     socket.once("data", () => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));

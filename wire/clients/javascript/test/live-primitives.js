@@ -73,7 +73,7 @@ live("a semaphore counts weights, and several names come all or not at all", asy
   assert.deepEqual([await a.check(x, token), await a.check(y, token)], [true, true]);
 });
 
-live("of two blocks that wait for each other, the later one is told", async ({ a, b, x, y }) => {
+live("of two deadlocked blocks, the later one gets the error", async ({ a, b, x, y }) => {
   const bHolds = Promise.withResolvers();
   const first = a.withLock(x, {}, async () => {
     await bHolds.promise;

@@ -114,7 +114,7 @@ for (const [ttl, where] of [
     },
   );
 
-  test(`a release hands a lock ${where} to who waits first`, { skip }, async () => {
+  test(`a release hands a lock ${where} to the first waiter`, { skip }, async () => {
     const name = fresh();
     const held = await a.acquire(name, { ttl });
     const order = [];
@@ -138,7 +138,7 @@ for (const [ttl, where] of [
   });
 }
 
-test("a wait that is over ends with 'timeout' and leaves nothing", { skip }, async () => {
+test("an expired wait ends with 'timeout' and leaves no waiter", { skip }, async () => {
   const name = fresh();
   const held = await a.acquire(name);
   const refused = await b.acquire(name, { wait: 100 }).catch((error) => error);
@@ -253,7 +253,7 @@ for (const [ttl, where] of [
     },
   );
 
-  test(`a lock ${where} outlives its first deadline, for it is renewed`, { skip }, async () => {
+  test(`a lock ${where} is renewed past its first deadline`, { skip }, async () => {
     const client = new Client({ endpoints, sessionTtl: RENEWED_MS });
     const lock = await client.acquire(fresh(), { ttl: ttl && RENEWED_MS });
     await clock.sleep(lock.remaining + 100);

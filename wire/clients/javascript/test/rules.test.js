@@ -257,7 +257,7 @@ ruled(
   },
 );
 
-ruled("what the access file does not allow is Forbidden, at once", async (it) => {
+ruled("a request denied by the access file throws Forbidden at once", async (it) => {
   const { node, clock, client } = it;
   const refused = [Status.FORBIDDEN, false, "not for you"];
   node.script[Op.DESCRIBE] = node.script[Op.ACQUIRE] = () => refused;
@@ -397,7 +397,7 @@ ruled(
   },
 );
 
-ruled("an offer whose RENEW is answered after its lease is no lock yet", async (it) => {
+ruled("an offer whose RENEW is answered after its lease ends is not yet held", async (it) => {
   const { node, clock, client } = it;
   node.script[Op.ACQUIRE] = () => [OFFERED, true, 0, 50, 5];
   node.script[Op.RENEW] = () =>
@@ -449,7 +449,7 @@ for (const later of [[], [[Event.LOST, 7, 2, "y", 49]]]) {
   });
 }
 
-ruled("an offer that passed on is no lock: it is asked for anew", async (it) => {
+ruled("an offer that passed to another waiter is requested again", async (it) => {
   const { node, clock, client } = it;
   node.script[Op.ACQUIRE] = (_session, _slot, n) =>
     n === 1 ? [OFFERED, true, 0, 50, 5] : [OK, true, 0, 51, 6];
@@ -748,7 +748,7 @@ ruled(
   },
 );
 
-test("a promise that stays pending keeps none of those who waited for it and left", async () => {
+test("a pending promise does not retain abandoned waiters", async () => {
   const clock = new FakeClock();
   let kept = 0;
   const pending = new Promise(() => {});
@@ -804,7 +804,7 @@ test("an uptime in whole seconds, as on macOS, does not make the clock jump", ()
   assert.deepEqual([...steps], [10]);
 });
 
-test("sleeps that only an uptime in whole seconds shows are never counted too short", () => {
+test("sleep measured by a whole-second uptime is never underestimated", () => {
   let at = 90_000;
   const clock = new Clock({ monotonic: () => 0, uptime: () => at - (at % 1_000) });
   for (const slept of [60_999, 2_500, 2_001]) {

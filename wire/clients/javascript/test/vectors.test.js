@@ -69,7 +69,7 @@ function* spoiled(value, wrong) {
   }
 }
 
-test("answers: one with a part of another type is read, or is a ProtocolError", () => {
+test("answers: a field of the wrong type is decoded or throws ProtocolError", () => {
   const others = [];
   for (const vector of load("answers")) {
     const [op] = vector.request;
@@ -110,7 +110,7 @@ for (const vector of load("events")) {
 
 for (const vector of load("invalid")) {
   if (vector.goodbye) {
-    test(`invalid: ${vector.name}: is no frame`, () => {
+    test(`invalid: ${vector.name}: is rejected as a bad frame`, () => {
       assert.throws(() => {
         const requests = decode(payloadOf(vector, Limits.FRAME_SIZE_MAX));
         const one = Array.isArray(requests) && requests.length >= 1;
@@ -170,7 +170,7 @@ test("requests that do not fit into one frame go into several", () => {
   assert.ok(frames.length >= 2);
 });
 
-test("a frame of the server with as many messages as are allowed has one element more than other arrays", () => {
+test("a server frame with the maximum number of messages may exceed the array limit by one", () => {
   const messages = Array.from({ length: Limits.FRAME_MESSAGES_MAX }, (_, index) => [
     index + 1,
     0,

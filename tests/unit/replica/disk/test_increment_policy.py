@@ -22,7 +22,7 @@ from raftlock_wire.ids import Index, NodeId
 from tests.unit.locks.snapshot.test_increments import every_table_is_large, holding, increment_of
 from tests.unit.locks.snapshot.test_snapshot import chunks_of
 from tests.unit.replica.disk.test_jobs_no_room import FIRST, runner
-from tests.unit.replica.disk.test_saving import entry, saved
+from tests.unit.replica.disk.test_snapshot_policy import entry, saved
 from tests.verification.storage_tables.recording import MEMBERS
 
 __all__ = ["every_table_is_large"]

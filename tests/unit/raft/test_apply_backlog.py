@@ -30,7 +30,7 @@ def asks(raft: Raft, now_us: int) -> bool:
     ("applied", "at_once"), [(0, False), (2, False), (3, True), (ENTRIES, True)]
 )
 @pytest.mark.parametrize("closed", [True, False])
-def test_who_would_serve_late_lets_others_go_first(
+def test_node_with_an_apply_backlog_delays_its_candidacy(
     *, applied: int, at_once: bool, closed: bool
 ) -> None:
     """A node with much of its log still to apply delays its candidacy.
@@ -49,7 +49,7 @@ def test_who_would_serve_late_lets_others_go_first(
 
 
 @pytest.mark.parametrize(("count", "at_once"), [(LATE_ENTRIES, True), (LATE_ENTRIES + 1, False)])
-def test_many_small_entries_make_it_late_too(count: int, at_once: bool) -> None:
+def test_many_small_entries_count_as_an_apply_backlog(count: int, at_once: bool) -> None:
     """1,800 of them, less than a MiB, kept a new leader from serving for 220 ms."""
     raft = node(log=[entry(i, 1) for i in range(1, count + 1)])
     raft.step(NodeId(2), append(prev=(count, 1), commit=count), 0)
@@ -103,7 +103,7 @@ def says(raft: Raft, peer: int, *, applied: int, now_us: int) -> None:
         "all nodes start together",
     ],
 )
-def test_a_leader_that_would_serve_late_hands_over_once(
+def test_leader_with_an_apply_backlog_transfers_leadership_once(
     had_leader: bool, applied: int, applied_there: int, handed_over: list[int]
 ) -> None:
     """Clients would wait seconds for its table. Only where they then wait less, or two late nodes would take turns."""
@@ -142,9 +142,7 @@ def test_a_node_that_was_started_again_is_not_the_successor(restarted: int, succ
 
 
 @pytest.mark.parametrize(("applied", "matches", "said"), [(2, ENTRIES, 2), (ENTRIES, 3, 3)])
-def test_a_follower_says_how_much_of_what_matches_it_has_applied(
-    applied: int, matches: int, said: int
-) -> None:
+def test_follower_reports_its_applied_index(applied: int, matches: int, said: int) -> None:
     """No more: one whose disk stands still applies what the others commit, and could not take over."""
     raft = follower(applied=applied)
     raft.step(NodeId(2), append(prev=(matches, 1), commit=ENTRIES), 0)

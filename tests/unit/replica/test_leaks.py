@@ -150,7 +150,7 @@ def kept_after(use: Callable[[User], None], user: User) -> Counter[str]:
 @pytest.mark.parametrize("through", [Nodes.leader, Nodes.follower])
 @pytest.mark.parametrize("use", USES)
 @pytest.mark.slow
-def test_what_is_over_leaves_nothing(
+def test_ended_locks_and_sessions_leak_no_objects(
     use: Callable[[User], None],
     through: Callable[[Nodes], int],
     bounds: tuple[Any, ...],

@@ -29,7 +29,7 @@ def compacted_on(disk: Any) -> Run:
     return run
 
 
-def test_a_large_file_goes_in_slices() -> None:
+def test_large_file_is_deleted_in_slices() -> None:
     """Each is synced; the last one takes the name with it."""
     disk = Diary()
     disk.create("f")
@@ -45,7 +45,7 @@ def test_a_large_file_goes_in_slices() -> None:
     assert disk.calls == ["shrink f.gone", "fdatasync f.gone"] * 2 + ["unlink f.gone"]
 
 
-def test_the_next_segment_comes_before_what_is_freed() -> None:
+def test_preallocation_precedes_deferred_deletes() -> None:
     """The log waits for its next segment, and for nothing else; then `prepare` frees what compaction left."""
     disk = MemoryDisk()
     run = compacted_on(disk)
@@ -61,7 +61,7 @@ def test_the_next_segment_comes_before_what_is_freed() -> None:
     assert (steps[-1][0], in_use(disk)) == (Prepared.READY, disk.list())
 
 
-def test_a_full_disk_gets_its_room_from_what_is_left() -> None:
+def test_full_disk_finishes_deferred_deletes_first() -> None:
     """Where there is no room for the next segment, old files are freed before anybody is told so."""
     disk = sim_disk()
     run = compacted_on(disk)
@@ -75,7 +75,7 @@ def test_a_full_disk_gets_its_room_from_what_is_left() -> None:
 
 
 @pytest.mark.parametrize("calls", range(12))
-def test_a_crash_in_between_costs_nothing(calls: int) -> None:
+def test_crash_during_a_deferred_delete_loses_nothing(calls: int) -> None:
     """Whatever a power cut keeps of half-freed files, the next start removes them and has what was written."""
     disk = sim_disk(calls)
     run = compacted_on(disk)
@@ -88,7 +88,7 @@ def test_a_crash_in_between_costs_nothing(calls: int) -> None:
     assert (recovered, in_use(disk)) == (run.twin.recovered(), disk.list())
 
 
-def test_a_snapshot_is_synced_on_the_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_is_synced_incrementally(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its end has no more to sync than one part."""
     monkeypatch.setattr(snapshots, "SYNC_SIZE", 1_000)
     disk = SimDisk(rng=sim_disk()._rng)

@@ -89,7 +89,7 @@ def lead(terms: Iterable[int], *, term: int, base: int) -> Raft:
     return raft
 
 
-def test_one_that_led_before_and_comes_back_to_a_round_catches_up() -> None:
+def test_former_leader_rejoining_during_a_read_index_round_catches_up() -> None:
     """A former leader that rejoins during a ReadIndex round catches up without another election.
 
     Its rejections point to the start of its own term, which is before the index that a heartbeat has already matched.

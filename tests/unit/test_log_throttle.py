@@ -7,7 +7,9 @@ import pytest
 from raftlock.server.log_throttle import LogThrottle
 
 
-def test_a_flood_is_ten_lines_a_second_and_a_count(caplog: pytest.LogCaptureFixture) -> None:
+def test_flood_is_limited_to_ten_lines_a_second_plus_a_count(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """Of 1,000 of a kind within a second ten are logged, and the next line says how many were left out."""
     now_s = [0.0]
     complaints = LogThrottle(clock=lambda: now_s[0])
@@ -26,7 +28,9 @@ def test_a_flood_is_ten_lines_a_second_and_a_count(caplog: pytest.LogCaptureFixt
     ]
 
 
-def test_the_same_of_the_same_host_is_a_line_a_minute(caplog: pytest.LogCaptureFixture) -> None:
+def test_repeated_warning_per_host_is_logged_once_a_minute(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """A member that is refused calls again from another port, for days; what others do is told meanwhile."""
     now_s = [0.0]
     complaints = LogThrottle(clock=lambda: now_s[0])

@@ -26,7 +26,7 @@ def test_a_second_genesis_does_nothing(log: Log) -> None:
     assert (log.table.token, log.table.settings.logged_renewal_ttl_ms) == (1_000, 60_000)
 
 
-def test_what_genesis_chooses_counts_in_its_own_entry() -> None:
+def test_genesis_settings_apply_within_its_own_entry() -> None:
     """A client's commands may follow it there, and a miscounted lease would let the lease clock stand still (L6, L7)."""
     table = LockTable()
     genesis = (int(Op.GENESIS), 0, 1_000, 5_000)
@@ -62,7 +62,9 @@ def test_an_unknown_command_stops_the_node(log: Log) -> None:
         (2, 9_000, 5_000_999, "go back"),
     ],
 )
-def test_the_log_does_not_go_back(index: int, stamp_us: int, wall_us: int, what: str) -> None:
+def test_index_and_stamps_cannot_go_backwards(
+    index: int, stamp_us: int, wall_us: int, what: str
+) -> None:
     """Neither index nor stamp nor wall time: each is a broken invariant of who feeds the table."""
     log = Log()
 
@@ -84,7 +86,7 @@ def restored(*, floor: int = 0, refuse_until_us: int = 100_000) -> tuple[Log, in
     return log, session
 
 
-def test_a_new_life_ends_everything_in_one_step() -> None:
+def test_recover_ends_everything_in_one_step() -> None:
     """Leases, waiters, sessions and their nonces are gone; nothing is left to sweep (T2)."""
     log, session = restored(refuse_until_us=0)
 
@@ -98,7 +100,7 @@ def test_a_new_life_ends_everything_in_one_step() -> None:
     ) == ((0, 0, 0), 0, (ID, Status.SESSION_EXPIRED, True), [], ([], ""), False)
 
 
-def test_a_new_life_forgets_nonces() -> None:
+def test_recover_forgets_nonces() -> None:
     """The nonce of a session of the life before opens a new one, and ids are never given twice."""
     log, session = restored()
 
@@ -115,7 +117,7 @@ def test_a_new_life_forgets_nonces() -> None:
         (1_000, wall(9), wall(9)),
     ],
 )
-def test_tokens_of_a_new_life_are_larger_than_all_before(
+def test_tokens_after_recover_exceed_all_earlier_ones(
     token: int, floor: int, expected: int
 ) -> None:
     """The counter becomes the largest of the old one + 1, the wall clock and the operator's floor (T2)."""
@@ -148,7 +150,7 @@ def test_acquires_are_refused_until_the_lease_clock_shows_the_time() -> None:
     )
 
 
-def test_a_new_life_under_a_snapshot_leaves_the_snapshot_as_it_is() -> None:
+def test_recover_does_not_affect_a_snapshot_in_progress() -> None:
     """A snapshot that is being made shows the life before, whole."""
     log = Log()
     log.acquire(log.open(), "r")
@@ -221,7 +223,9 @@ def test_an_unknown_or_a_fixed_setting_is_refused(log: Log, name: str) -> None:
     ("name", "text", "value"),
     [("sessions_max", "3", 3), ("audit_full", "refuse_acquires", "refuse_acquires")],
 )
-def test_an_administrator_changes_one(log: Log, name: str, text: str, value: int | str) -> None:
+def test_change_setting_command_updates_one_setting(
+    log: Log, name: str, text: str, value: int | str
+) -> None:
     """By a command of its own, from the version on that has it."""
     log.table.set_version(SETTINGS_SINCE)
     before = log.table.settings
@@ -258,9 +262,7 @@ def test_an_administrator_changes_one(log: Log, name: str, text: str, value: int
         ("audit_full", "stop", ("value", "audit_full: stop is not one of drop_oldest, refuse_")),
     ],
 )
-def test_what_is_no_setting_or_no_value_of_it_is_named(
-    name: str, text: str, problem: tuple[str, str]
-) -> None:
+def test_invalid_setting_or_value_is_named(name: str, text: str, problem: tuple[str, str]) -> None:
     """With what is allowed."""
     found = setting_problem(name, text)
 
@@ -268,7 +270,7 @@ def test_what_is_no_setting_or_no_value_of_it_is_named(
     assert (found[0], found[1][: len(problem[1])]) == problem
 
 
-def test_a_build_from_before_reads_the_snapshots_of_its_version(log: Log) -> None:
+def test_older_build_reads_snapshots_of_its_version(log: Log) -> None:
     """What it does not know stands in none until somebody has chosen it."""
     assert "audit_full" not in log.table.settings.by_name
 

@@ -40,7 +40,7 @@ def test_a_new_leader_knows_the_end_of_a_lease_that_runs_out_by_force() -> None:
     assert leases.expires_in_ms(1_002, stamp_us) == 86_400_000
 
 
-def test_a_new_leader_looks_at_the_table_seldom_though_some_lease_ends_every_second() -> None:
+def test_new_leader_rarely_rescans_though_leases_end_every_second() -> None:
     """One look at ten million leases takes many seconds: one after the other, they were all that it did (L5)."""
     log = Log(logged_renewal_ttl_ms=60_000)
     session = log.open(ttl_ms=300_000)
@@ -59,7 +59,7 @@ def test_a_new_leader_looks_at_the_table_seldom_though_some_lease_ends_every_sec
     assert (len(leases.locks), len(looks) <= 4, looks[0] >= 59) == (0, True, True)
 
 
-def test_a_look_that_is_under_way_is_no_work_that_is_overdue() -> None:
+def test_scan_in_progress_is_not_reported_as_overdue() -> None:
     """It takes many turns, and the metric of what is overdue would tell people of leases that end late."""
     log = Log()
     log.acquire(log.open(ttl_ms=300_000), "hour", ttl_ms=3_600_000)
@@ -73,7 +73,7 @@ def test_a_look_that_is_under_way_is_no_work_that_is_overdue() -> None:
     assert (more, next_us is None or next_us > look_us + S) == (True, True)
 
 
-def test_a_lease_that_was_renewed_before_it_was_looked_at_again_keeps_its_deadline() -> None:
+def test_lease_renewed_before_a_rescan_keeps_its_deadline() -> None:
     """What the table remembers of it is the older one (L3)."""
     log = Log(logged_renewal_ttl_ms=86_400_000)
     log.acquire(log.open(), "r", ttl_ms=3_600_000)
@@ -88,7 +88,7 @@ def test_a_lease_that_was_renewed_before_it_was_looked_at_again_keeps_its_deadli
     assert dict(leases.locks.items()) == {1_001: ELECTED_US + 4_200 * S}
 
 
-def test_a_lease_that_is_forced_while_its_end_is_in_flight_is_not_taken_for_a_found_one() -> None:
+def test_lease_forced_with_an_expire_in_flight_is_not_rearmed() -> None:
     """A lease that an administrator forces to run out while its Expire is in flight is not armed again (L3).
 
     Mistaken for a lease inherited at the election, it would get a second Expire and be reported overdue by the age of

@@ -32,7 +32,7 @@ def read(number: int) -> Read:
 # reads (L4)
 
 
-def test_what_comes_after_a_round_began_waits_for_the_next() -> None:
+def test_read_after_a_round_began_waits_for_the_next_round() -> None:
     """Its confirmation says nothing of who led when this arrived: the answer needs a round sent after it (L4)."""
     reads = Reads()
     reads.add(read(1))
@@ -71,7 +71,7 @@ def test_a_round_confirms_those_before_it_too() -> None:
     assert [r.request.id for r in reads.confirmed(2) if isinstance(r, Read)] == [1, 2]
 
 
-def test_drain_gives_back_what_was_asked_and_what_was_not() -> None:
+def test_drain_returns_both_sent_and_unsent_reads() -> None:
     """When leadership is lost each gets an answer (R4)."""
     reads = Reads()
     reads.add(read(1))
@@ -159,7 +159,7 @@ def test_frames_to_a_client_are_bounded(count: int) -> None:
 
 
 @given(lengths=st.lists(st.integers(0, FRAME_MESSAGES_MAX + 1), max_size=5))
-def test_what_is_gathered_is_cut_into_frames_in_its_order(lengths: list[int]) -> None:
+def test_queued_messages_are_framed_in_order(lengths: list[int]) -> None:
     """However the answers were added: all of them, in order, in bounded frames."""
     outbox, effects, of = Outbox(), Effects(), origin()
     first = 0
@@ -214,7 +214,7 @@ def test_an_id_is_answered_once_however_often_the_leader_does() -> None:
     assert [unpack(f) for _, f in effects.client_frames] == [(0, (5, 0, True))]
 
 
-def test_a_process_uses_no_number_of_the_one_before_it() -> None:
+def test_restarted_process_reuses_no_connection_number() -> None:
     """What its leader answers late goes to the node that was started again, whose connections have other ids."""
     numbers = []
     for first in (7, 1 << 49):

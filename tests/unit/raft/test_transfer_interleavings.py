@@ -110,7 +110,7 @@ def test_a_transfer_of_a_snapshot_resumes_where_the_follower_is() -> None:
     )
 
 
-def test_an_answer_about_another_snapshot_is_none() -> None:
+def test_reply_about_another_snapshot_is_ignored() -> None:
     """Size and hash are part of the name: offsets of another file mean nothing for this one (decision 4)."""
     raft = lagging_leader()
     settle(raft)
@@ -151,7 +151,7 @@ def test_a_part_that_was_read_too_late_is_not_sent() -> None:
     assert [m for m in sent(raft) if isinstance(m, InstallSnapshot)] == []
 
 
-def test_a_peer_that_is_sent_a_snapshot_hears_its_leader() -> None:
+def test_peer_receiving_a_snapshot_gets_heartbeats() -> None:
     """Heartbeats and rounds reach it beside the chunks, and its refusals of them change nothing."""
     raft = lagging_leader()
     settle(raft)
@@ -233,7 +233,7 @@ def test_nothing_is_taken_while_a_snapshot_is_installed() -> None:
     )
 
 
-def test_a_snapshot_installed_under_another_leader_is_told_to_that_one() -> None:
+def test_snapshot_install_is_acknowledged_to_the_current_leader() -> None:
     """Who leads by then wants to know; if nobody does, nobody is told."""
     told = []
     for new_leader in (3, 0):
@@ -274,7 +274,7 @@ def test_an_installed_snapshot_brings_its_membership() -> None:
     assert (raft.membership, raft.commit_index, raft.last_index) == (members(1, 2, 3), 4, 4)
 
 
-def test_writes_under_way_from_before_an_installed_snapshot_make_nothing_durable() -> None:
+def test_writes_begun_before_a_snapshot_install_make_nothing_durable() -> None:
     """Their entries are gone: durable is what the snapshot holds (decision 11)."""
     raft = node(term=1)
     raft.step(NodeId(2), append(*log_of(1, 1)), 0)
@@ -300,7 +300,7 @@ def test_compaction_does_nothing_for_an_older_snapshot() -> None:
 # transfer
 
 
-def test_a_transfer_to_who_is_removed_meanwhile_is_given_up() -> None:
+def test_transfer_to_a_removed_member_is_aborted() -> None:
     """Proposals go on: a leader that waits for nobody is no leader."""
     raft = leader()
     raft.transfer(NodeId(2), T)
@@ -318,7 +318,7 @@ def test_leadership_goes_to_another_voter_only(target: int) -> None:
         leader().transfer(NodeId(target), T)
 
 
-def test_one_that_is_no_voter_does_not_campaign_when_it_is_asked() -> None:
+def test_non_voter_ignores_timeout_now() -> None:
     """A learner that is told to lead would only raise the term."""
     raft = node(term=1, of=members(2, 3, learners=[1]))
     raft.step(NodeId(2), append(), 0)
@@ -357,7 +357,7 @@ def test_a_lost_election_ends_the_candidacy() -> None:
     assert (raft.role, raft.term, raft.next_deadline_us != deadline_us) == (Role.FOLLOWER, 1, True)
 
 
-def test_votes_of_who_is_no_voter_elect_nobody() -> None:
+def test_votes_of_non_voters_do_not_count() -> None:
     """A learner's answer, or that of a removed member, is not counted."""
     raft = node(term=1, of=members(1, 2, 3, learners=[4]))
     raft.tick(T)
@@ -433,7 +433,7 @@ def _number(raft: Raft) -> int:
     return write.number
 
 
-def test_a_change_that_is_cut_off_is_undone_on_a_follower() -> None:
+def test_truncated_membership_change_is_reverted_on_a_follower() -> None:
     """The membership in force is again the one before, and the quorums with it (thesis 4.1)."""
     raft = node(1, term=1)
     grown = entry(1, 1, members(1, 2, 3, 4).encode(), EntryKind.MEMBERSHIP)

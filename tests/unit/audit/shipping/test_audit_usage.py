@@ -18,7 +18,7 @@ def in_directory(disk: SimDisk) -> AuditUsage:
 @pytest.mark.parametrize(
     "keep", [RetentionPolicy(), RetentionPolicy(size=4_000), RetentionPolicy(age_us=1)]
 )
-def test_what_is_kept_is_what_lies_there(keep: RetentionPolicy) -> None:
+def test_usage_matches_the_directory(keep: RetentionPolicy) -> None:
     """After each record, however much is deleted, and again after a restart."""
     disk = sim_disk()
     log = audit_on(disk, keep=keep)
@@ -36,7 +36,7 @@ def test_what_is_kept_is_what_lies_there(keep: RetentionPolicy) -> None:
     )
 
 
-def test_a_gap_is_told_from_a_segment() -> None:
+def test_usage_counts_gaps_apart_from_segments() -> None:
     """A node that got a snapshot lacks what lies before it: whole segments, and the start of the open one."""
     state = _state_at(150)
     disk = sim_disk()

@@ -48,7 +48,7 @@ def shipped(folder: Path, files: list[tuple[str, bytes]]) -> str:
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=" ".join)
-def test_it_is_said_when_the_question_reaches_further_back(
+def test_query_before_the_oldest_record_reports_the_start(
     late: Path, tmp_path: Path, command: tuple[str, ...]
 ) -> None:
     """Not when --since lies within the records, and not when they begin with the cluster."""

@@ -47,7 +47,7 @@ def nobody() -> Iterator[str]:
 # which node
 
 
-def test_the_only_node_in_reach_is_come_back_to(node: FakeNode, nobody: str) -> None:
+def test_client_returns_to_the_only_reachable_node(node: FakeNode, nobody: str) -> None:
     """A lost connection passes it over once, and not for good."""
     with Client([node.endpoint, nobody], request_timeout=60) as client:
         before = client.check("r", 1)
@@ -57,7 +57,7 @@ def test_the_only_node_in_reach_is_come_back_to(node: FakeNode, nobody: str) -> 
 
 
 @pytest.mark.parametrize(("is_endpoint", "hellos"), [(True, 2), (False, 1)])
-async def test_a_leader_out_of_reach_is_left_alone(
+async def test_client_returns_from_an_unreachable_leader_only_once(
     node: FakeNode, nobody: str, monkeypatch: pytest.MonkeyPatch, is_endpoint: bool, hellos: int
 ) -> None:
     """The client leaves for one of its own endpoints and comes back, once. It probes any other address first."""
@@ -74,7 +74,7 @@ async def test_a_leader_out_of_reach_is_left_alone(
     assert len(node.seen(Op.HELLO)) == hellos
 
 
-async def test_who_waits_for_a_lock_goes_to_the_leader_too(
+async def test_waiting_client_also_moves_to_the_leader(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It may wait for a day, and hears of its turn there at first hand; its place in the queue is the session's."""
@@ -93,7 +93,7 @@ async def test_who_waits_for_a_lock_goes_to_the_leader_too(
 # acquires
 
 
-async def test_an_acquire_that_lost_its_place_asks_for_another(
+async def test_acquire_that_lost_its_queue_place_queues_again(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its session ended while no node could be reached. That is no reason for a caller who waits for a day to give up."""
@@ -122,7 +122,7 @@ async def test_an_acquire_that_lost_its_place_asks_for_another(
     [(int(Status.OVERLOADED), False, 50, "audit"), (int(Status.NO_QUORUM), False, "no leader")],
 )
 @pytest.mark.usefixtures("loop_time")
-def test_a_cluster_that_takes_no_acquire_is_no_holder(answer: tuple[Any, ...]) -> None:
+def test_refusal_by_the_cluster_is_not_reported_as_held(answer: tuple[Any, ...]) -> None:
     """A refusal raises. None would mean that someone holds the lock, so a job meant for one of many hosts would run on none."""
     far = FarNode(round_trip_s=0.001)
     far.refuses = answer
@@ -162,7 +162,7 @@ def test_an_acquire_that_timed_out_says_why_the_cluster_was_overloaded() -> None
     assert (wanted.result.overloaded, wanted.result.retry_after) == ("restore", 1.5)
 
 
-def test_an_acquire_that_nobody_answered_is_no_holder() -> None:
+def test_unanswered_acquire_is_not_reported_as_held() -> None:
     """Only its cancel was answered. Who was in the queue when the time was up knows that somebody has the lock."""
     client = Scripted()
     queued = client.queue(limit_us=client.now_us + SECOND)
@@ -213,7 +213,7 @@ async def test_an_acquire_that_was_never_sent_says_which_node_was_tried() -> Non
 
 
 @pytest.mark.parametrize("status", [Status.SESSION_EXPIRED, Status.NOT_HELD])
-async def test_an_acquire_that_lost_its_place_for_good_is_no_holder(
+async def test_permanently_lost_queue_place_is_not_reported_as_held(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch, status: Status
 ) -> None:
     """Its session or its offer ran out, and so did the caller's time: nobody need have the lock."""
@@ -228,7 +228,7 @@ async def test_an_acquire_that_lost_its_place_for_good_is_no_holder(
 
 
 @pytest.mark.parametrize("ask", ["acquire", "check"])
-async def test_a_status_of_a_later_server_goes_by_final(node: FakeNode, ask: str) -> None:
+async def test_unknown_status_is_handled_by_its_final_flag(node: FakeNode, ask: str) -> None:
     """Not final: it is asked again. Final: the cluster refused. The connection lives on."""
     node.refuses = (99, False, "new")
     async with AsyncClient([node.endpoint], request_timeout=60) as client:
@@ -257,7 +257,7 @@ async def test_a_retry_has_the_metadata_of_the_first_attempt(node: FakeNode) -> 
     assert {request[9]["job"] for request in node.seen(Op.ACQUIRE)} == {"1"}
 
 
-def test_an_acquire_that_is_answered_while_closing_is_no_lock() -> None:
+def test_acquire_answered_during_close_yields_no_lock() -> None:
     """Nobody would renew it, and nobody would end its body: it is withdrawn."""
     client = Scripted()
     client.hold(resource="warm")
@@ -311,7 +311,7 @@ async def test_a_ttl_is_changed_also_after_a_renewal_that_the_client_did_not_see
 
 
 @pytest.mark.usefixtures("loop_time")
-def test_a_release_that_nobody_answers_takes_the_time_of_a_request() -> None:
+def test_unanswered_release_ends_at_the_request_timeout() -> None:
     """And not that of the lease, which may be a day."""
     far = FarNode(round_trip_s=0.001)
 
@@ -359,7 +359,7 @@ def test_a_lock_that_its_client_releases_by_token_is_not_held(node: FakeNode) ->
     ]
 
 
-def test_an_event_of_a_later_server_takes_nothing_away() -> None:
+def test_unknown_event_is_ignored() -> None:
     """Codes that a client does not know are passed over, however short they are."""
     client = Scripted()
     handle = client.hold()
@@ -369,7 +369,7 @@ def test_an_event_of_a_later_server_takes_nothing_away() -> None:
     assert handle.state is HandleState.HELD
 
 
-def test_an_answer_after_the_deadline_saves_nothing() -> None:
+def test_answer_after_the_deadline_does_not_restore_the_lock() -> None:
     """Whoever looked in between was told that the lock is lost: it stays lost, however fresh the renewal was."""
     client = Scripted()
     handle = client.hold(ttl_ms=6_000)

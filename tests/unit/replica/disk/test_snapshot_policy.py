@@ -86,7 +86,7 @@ def test_a_small_table_is_saved_early(last_mib: int, due_mib: int) -> None:
     ("last_mib", "increment", "due_mib"),
     [(0, False, 16), (8, False, 16), (100, False, 25), (1_000, False, 250), (1_000, True, 16)],
 )
-def test_a_calm_node_saves_a_large_table_early(
+def test_idle_node_saves_a_large_table_early(
     last_mib: int, due_mib: int, *, increment: bool
 ) -> None:
     """But a whole one not so early that it writes more than four times its log."""
@@ -117,7 +117,7 @@ class Growing:
 
 
 @pytest.mark.parametrize(("mib", "saves"), [(3, False), (4, True)])
-def test_what_a_burst_has_left_is_saved_when_it_is_over(mib: int, *, saves: bool) -> None:
+def test_snapshot_is_saved_after_a_burst_ends(mib: int, *, saves: bool) -> None:
     """Without another entry; unless a start has little to apply anyway."""
     node = Growing()
     seen = [node.saves(mib=mib, after_us=10 * CALM_US)]
@@ -126,7 +126,7 @@ def test_what_a_burst_has_left_is_saved_when_it_is_over(mib: int, *, saves: bool
     assert seen == [False, False, saves]
 
 
-def test_a_node_whose_log_keeps_growing_is_not_calm() -> None:
+def test_node_with_a_growing_log_is_not_idle() -> None:
     """Under load snapshots stay as rare as their cost asks for."""
     node = Growing()
     seen = [node.saves(mib=1, after_us=CALM_US - 1) for _ in range(16)]
@@ -134,7 +134,7 @@ def test_a_node_whose_log_keeps_growing_is_not_calm() -> None:
     assert seen == [False] * 15 + [True]
 
 
-def test_a_longer_log_does_not_make_load_pass_for_calm() -> None:
+def test_longer_log_does_not_make_load_look_idle() -> None:
     """A limit of 1 GiB means fewer snapshots under load. 4 MiB a second is about 67,000 operations a second."""
     node = Growing(scale=32)
     seen = [node.saves(mib=4, after_us=1_000_000) for _ in range(128)]
@@ -142,7 +142,7 @@ def test_a_longer_log_does_not_make_load_pass_for_calm() -> None:
     assert seen == [False] * 127 + [True]
 
 
-def test_a_long_snapshot_does_not_pass_for_calm() -> None:
+def test_long_snapshot_does_not_look_like_idle_time() -> None:
     """The log may have the same size at its end as at its beginning."""
     node = Growing()
     node.saves(mib=16, after_us=0)
@@ -265,7 +265,7 @@ def test_a_large_snapshot_goes_in_parts_one_at_a_time() -> None:
 
 
 @pytest.mark.parametrize(("grown", "pause_us"), [(0, PAUSE_US), (4, PAUSE_US // 2), (8, 0)])
-def test_parts_have_a_pause_until_the_log_presses(grown: int, pause_us: int) -> None:
+def test_snapshot_parts_are_paced_until_the_log_grows_too_large(grown: int, pause_us: int) -> None:
     """Clients have the node in between; but the log must not grow without end behind a large snapshot."""
     log = Log()
     for _ in range(3 * STEP_WORK):
@@ -310,7 +310,7 @@ def test_nodes_do_not_save_at_the_same_index() -> None:
 
 
 @pytest.mark.parametrize("what", ["sessions", "buckets"])
-def test_a_part_of_small_things_is_bounded_by_its_work(what: str) -> None:
+def test_part_with_small_items_is_bounded_by_work(what: str) -> None:
     """By bytes alone one turn would encode thousands of them."""
     log = Log()
     session = log.open()

@@ -49,7 +49,7 @@ def test_a_session_that_the_connection_does_not_carry_is_attached_again(op: Op) 
 # counts (L9)
 
 
-def test_a_gap_is_listed_before_anything_is_extended() -> None:
+def test_event_gap_triggers_a_list_before_any_extension() -> None:
     """A keep-alive whose count is not `seen` extends nothing until the list is there (L9)."""
     client = Scripted()
     handle = client.hold(100)
@@ -62,7 +62,7 @@ def test_a_gap_is_listed_before_anything_is_extended() -> None:
     assert (unextended, client.deadline(handle) > before, client.lost) == (before, True, [])
 
 
-def test_a_gap_sets_no_times_for_leases_that_are_left_to_run_out() -> None:
+def test_event_gap_schedules_no_timers_for_unrenewed_leases() -> None:
     """A failover often makes one, and a program may have left very many."""
     client = Scripted()
     client.hold(ttl_ms=60_000, renews=False)
@@ -146,7 +146,7 @@ def test_a_gap_renews_leases_of_their_own_at_once() -> None:
     assert (own.state, [token for token, _ in client.lost]) == (HandleState.LOST, [100])
 
 
-def test_an_ending_lock_in_the_list_keeps_its_deadline_for_good() -> None:
+def test_ending_lock_in_the_list_keeps_a_fixed_deadline() -> None:
     """An administrator cut it out of the session: it is extended no more (L9)."""
     client = Scripted()
     handle = client.hold(100)
@@ -160,7 +160,7 @@ def test_an_ending_lock_in_the_list_keeps_its_deadline_for_good() -> None:
     assert (client.deadline(handle), handle.state) == (before, HandleState.HELD)
 
 
-def test_each_open_acquire_is_asked_again_after_a_gap() -> None:
+def test_pending_acquires_are_resent_after_an_event_gap() -> None:
     """There or not: its end may be what was missed (L9)."""
     client = Scripted()
     waiting = client.queue()
@@ -172,7 +172,7 @@ def test_each_open_acquire_is_asked_again_after_a_gap() -> None:
     assert waiting.status is Status.TIMEOUT
 
 
-def test_an_event_that_is_the_next_one_is_no_gap() -> None:
+def test_consecutive_event_is_not_a_gap() -> None:
     """`seen` moves by exactly one, and the keep-alive that follows needs no list (L9)."""
     client = Scripted()
     handle = client.hold(100)
@@ -184,7 +184,7 @@ def test_an_event_that_is_the_next_one_is_no_gap() -> None:
 
 
 @pytest.mark.parametrize("count", [0, 3])
-def test_an_event_that_is_not_the_next_one_asks_for_the_count(count: int) -> None:
+def test_out_of_sequence_event_requests_the_event_count(count: int) -> None:
     """One was missed, or this one is a repetition: a keep-alive tells, at once (L9)."""
     client = Scripted()
     client.hold(100)
@@ -195,7 +195,7 @@ def test_an_event_that_is_not_the_next_one_asks_for_the_count(count: int) -> Non
     assert client.ops() == [Op.KEEP_ALIVE]
 
 
-def test_a_grant_with_a_count_below_the_largest_met_makes_no_handle() -> None:
+def test_grant_with_a_stale_event_count_makes_no_handle() -> None:
     """It may have been taken away already, by the event that was overtaken: it is asked again (L9)."""
     client = Scripted()
     client.hold(100)
@@ -257,7 +257,7 @@ def test_a_session_whose_locks_were_lost_is_closed_and_another_opened() -> None:
     )
 
 
-def test_a_session_that_was_let_go_is_not_kept_alive() -> None:
+def test_abandoned_session_is_not_kept_alive() -> None:
     """Its locks must come to those who wait, also when nobody answers the close (L11)."""
     client = Scripted()
     client.hold(100)
@@ -299,7 +299,7 @@ def test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported() -> N
     assert (none, wanted.result is not None) == (None, True)
 
 
-def test_a_cancel_is_asked_until_it_is_answered_for_good() -> None:
+def test_cancel_is_retried_until_a_final_answer() -> None:
     """NO_QUORUM and UNKNOWN end nothing (R4, guarantee 7)."""
     client = Scripted()
     wanted = client.queue()
@@ -342,7 +342,7 @@ def test_an_acquire_whose_session_expired_looks_for_its_grant(
     assert (none, released) == (None, [("r", 100)] if releases else [])
 
 
-def test_it_reports_only_when_its_grant_is_released() -> None:
+def test_acquire_reports_only_after_its_orphan_is_released() -> None:
     """Reported before, the caller might see its own lock held by nobody it knows (R9)."""
     client = Scripted()
     wanted = client.want(ttl_ms=60_000)
@@ -356,7 +356,7 @@ def test_it_reports_only_when_its_grant_is_released() -> None:
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-def test_nothing_of_another_cluster_is_its_own(*, cancelled: bool) -> None:
+def test_state_from_another_cluster_is_not_reused(*, cancelled: bool) -> None:
     """It may have a session of the same id, whose lock this client would take for its own and release (R9, T2)."""
     client = Scripted()
     client.hold(100)
@@ -372,7 +372,7 @@ def test_nothing_of_another_cluster_is_its_own(*, cancelled: bool) -> None:
 
 
 @pytest.mark.parametrize("refused", [Op.GET, Op.RELEASE])
-def test_who_may_not_look_any_more_learns_that_it_is_not_known(refused: Op) -> None:
+def test_forbidden_orphan_search_gives_an_unknown_outcome(refused: Op) -> None:
     """The access file has changed meanwhile: asked on, the acquire would never end (R9)."""
     client = Scripted()
     wanted = client.want(ttl_ms=60_000)
@@ -386,7 +386,7 @@ def test_who_may_not_look_any_more_learns_that_it_is_not_known(refused: Op) -> N
     assert not client.core.busy
 
 
-def test_who_may_not_release_is_told_at_once() -> None:
+def test_forbidden_release_fails_at_once() -> None:
     """What the access file does not allow is the same if it is asked again."""
     client = Scripted()
     results: list[Any] = []

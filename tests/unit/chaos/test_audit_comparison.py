@@ -55,7 +55,7 @@ def agree(tmp_path: Path) -> Any:
     return problems
 
 
-def test_what_agrees_has_no_problem(agree: Any) -> None:
+def test_matching_ledger_and_audit_pass(agree: Any) -> None:
     """Each operation is recorded once, as its client was told."""
     assert agree(SAID, ROWS) == []
 
@@ -72,7 +72,7 @@ def test_a_record_that_is_there_twice_is_found(agree: Any, place: int) -> None:
     assert "twice" in agree(SAID, [*ROWS, {**ROWS[place], "index": 9}])
 
 
-def test_the_same_place_twice_is_found(agree: Any) -> None:
+def test_duplicate_log_position_is_found(agree: Any) -> None:
     """As an object shipped twice would be: the order of the log has no place twice."""
     assert "record (6, 0) comes after (6, 0)" in agree(SAID, [*ROWS[:2], *ROWS[1:]])
 
@@ -83,18 +83,18 @@ def test_a_record_that_says_something_else_is_found(agree: Any, change: dict[str
     assert "told otherwise" in agree(SAID, [ROWS[0] | change, *ROWS[1:]])
 
 
-def test_what_nobody_asked_for_is_found(agree: Any) -> None:
+def test_unrequested_record_is_found(agree: Any) -> None:
     """A record of an operation that no client sent."""
     assert agree(SAID[:2], ROWS) == ["invented"]
 
 
 @pytest.mark.parametrize("rows", [ROWS, ROWS[:3]])
-def test_an_unknown_outcome_is_in_or_not(agree: Any, rows: list[dict[str, Any]]) -> None:
+def test_unknown_outcome_may_or_may_not_be_recorded(agree: Any, rows: list[dict[str, Any]]) -> None:
     """A release that was never answered may be recorded."""
     assert agree([*SAID[:3], release(12, 2, status="")], rows) == []
 
 
-def test_an_unknown_outcome_is_never_in_twice(agree: Any) -> None:
+def test_unknown_outcome_is_never_recorded_twice(agree: Any) -> None:
     """It was sent once."""
     twice = [*ROWS, released(9, 12, 2, status="NOT_HELD")]
 
@@ -125,7 +125,7 @@ def test_an_end_at_expiry_may_be_asked_for_twice(agree: Any) -> None:
     assert found == [[], ["took effect 2 times"]]
 
 
-def test_a_wait_is_told_by_its_queueing_its_offer_and_its_renewal(agree: Any) -> None:
+def test_wait_is_matched_by_its_queue_offer_and_renewal_records(agree: Any) -> None:
     """The acquire is recorded as QUEUED, whatever came of it; the offer and the renewal that took it up follow."""
     key = {"session": 1, "slot": 0, "n": 3}
     said = [
@@ -170,7 +170,7 @@ def test_renewals_are_counted(agree: Any) -> None:
 
 
 @pytest.mark.parametrize("plant", PLANTED)
-def test_what_is_planted_is_found(tmp_path: Path, plant: str) -> None:
+def test_planted_discrepancy_is_found(tmp_path: Path, plant: str) -> None:
     """A run with a record dropped, doubled or changed fails."""
     said, rows = [], []
     for n in range(1, 1_200):
@@ -212,7 +212,7 @@ def test_an_attempt_that_was_not_taken_has_no_record() -> None:
     assert ask.said() == release(11, 1, attempts=2)
 
 
-def test_a_renewal_goes_by_its_item() -> None:
+def test_renewal_status_is_taken_from_its_item() -> None:
     """The answer is OK as a whole, and its item is what counts. A refusal need not be in the log."""
     asks = [Ask(Op.RENEW, ([["order:1", 11]],), attempts=1) for _ in range(3)]
     items = [(Status.OK, None, 17, 30_000, 29_000), (Status.NOT_HELD, 0), (Status.UNKNOWN,)]

@@ -32,7 +32,7 @@ class Plain:
 
 
 @given(steps=st.lists(KEEP | DROP | TAKE, max_size=60))
-def test_a_timetable_says_what_looking_at_everything_says(
+def test_timetable_matches_a_linear_scan(
     steps: list[tuple[str, int, int | None]],
 ) -> None:
     """After any steps the earliest time is the same, and what is due comes in the same order."""
@@ -55,7 +55,7 @@ def test_a_timetable_says_what_looking_at_everything_says(
     assert said == expected
 
 
-def test_what_was_kept_once_and_let_go_leaves_no_more_than_the_living() -> None:
+def test_removed_entries_do_not_accumulate() -> None:
     """Of a hundred thousand locks that came and went, most long before their time, hardly a trace is left."""
     table: Timers[int] = Timers()
     rng = random.Random(1)
@@ -89,7 +89,7 @@ def test_the_lowest_free_slot_is_taken_with_its_next_n(moves: list[int]) -> None
     assert (said, slots.acquires) == (expected, [w.acquire for w in plain.values()])
 
 
-def test_a_slot_is_given_back_by_the_acquire_in_it_only_and_all_may_be_taken() -> None:
+def test_only_the_owning_acquire_frees_a_slot_and_all_slots_are_usable() -> None:
     """One that comes late, after its slot went to another, takes nothing from it."""
     slots = Slots()
     first, second = Wanted(0).acquire, Wanted(0).acquire

@@ -87,7 +87,7 @@ def test_one_release_wakes_one_waiter() -> None:
     assert told == [[(0, Event.OFFERED)], *[[]] * 19]
 
 
-def test_two_thousand_leases_that_end_within_a_second_hold_up_nobody() -> None:
+def test_mass_expiry_of_two_thousand_leases_delays_no_client() -> None:
     """Each ends in its time (guarantee 4), and one that is renewed meanwhile is answered at once and lives."""
     nodes, _, conn, token = with_lease(ttl_ms=1_000)
     session = nodes.open(nodes.connect(nodes.leader()), ttl_ms=60_000)
