@@ -62,6 +62,16 @@ class Permission(Enum):
     BACKUP = auto()
 
 
+class Scope(Enum):
+    """What a request needs of a shard."""
+
+    NONE = auto()
+    TABLE = auto()
+    """That it serves."""
+    NAME = auto()
+    """That it serves the request's `resource`."""
+
+
 @dataclass(frozen=True, slots=True)
 class Operation:
     """One row of the table."""
@@ -77,6 +87,9 @@ class Operation:
     """Whether it is refused first under overload. Requests that keep or free locks are not."""
     in_session: bool = False
     """Whether its session must be attached to the connection."""
+    scope: Scope = Scope.NONE
+    rated: bool = False
+    """Whether it always counts towards the quota of requests a second, and towards no other."""
     since: int = 1
     """The first version of the state machine that has the command."""
     acquires: bool = False
@@ -99,6 +112,7 @@ class Operation:
 
 LOG, ADMIN, READ, RENEW, MEMBERS, LOCAL, INTERNAL = Route
 P = Permission
+_, TABLE, NAME = Scope
 
 # fmt: off
 OPERATIONS: Mapping[type[r.Request], Operation] = {
@@ -109,25 +123,26 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.KeepAlive:     Operation(READ, P.NONE, in_session=True),
     r.CloseSession:  Operation(LOG, P.NONE, sessions.close_session, "session", in_session=True),
     r.Acquire:       Operation(LOG, P.LOCK, acquire.acquire,
-                               sheddable=True, in_session=True, acquires=True),
+                               sheddable=True, in_session=True, acquires=True, scope=NAME),
     r.AcquireClaims: Operation(LOG, P.LOCK, acquire.acquire,
-                               sheddable=True, in_session=True, acquires=True, since=CLAIMS_SINCE),
+                               sheddable=True, in_session=True, acquires=True, since=CLAIMS_SINCE,
+                               scope=NAME),
     r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
     r.Renew:         Operation(RENEW, P.HOLDER),
     r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms",
-                               holds_renewals=True),
+                               holds_renewals=True, scope=NAME),
     r.ChangeMetadata: Operation(LOG, P.HOLDER, leases.change_metadata, "resource token metadata",
-                               since=CLAIMS_SINCE),
-    r.Release:       Operation(LOG, P.HOLDER, leases.release, "resource token"),
+                               since=CLAIMS_SINCE, scope=NAME, rated=True),
+    r.Release:       Operation(LOG, P.HOLDER, leases.release, "resource token", scope=NAME),
     r.ForceRelease:  Operation(LOG, P.FORCE, leases.force_release, "resource token reason",
-                               holds_renewals=True),
+                               holds_renewals=True, scope=NAME),
 
-    r.Check:         Operation(READ, P.READ),
-    r.Get:           Operation(READ, P.READ, sheddable=True),
-    r.List:          Operation(READ, P.LIST, sheddable=True),
-    r.Describe:      Operation(READ, P.READ, sheddable=True),
-    r.AuditRead:     Operation(LOCAL, P.AUDIT),
-    r.Watch:         Operation(LOCAL, P.LIST),
+    r.Check:         Operation(READ, P.READ, scope=NAME, rated=True),
+    r.Get:           Operation(READ, P.READ, sheddable=True, scope=NAME, rated=True),
+    r.List:          Operation(READ, P.LIST, sheddable=True, scope=TABLE),
+    r.Describe:      Operation(READ, P.READ, sheddable=True, scope=NAME, rated=True),
+    r.AuditRead:     Operation(LOCAL, P.AUDIT, rated=True),
+    r.Watch:         Operation(LOCAL, P.LIST, scope=TABLE, rated=True),
     r.WatchAck:      Operation(LOCAL, P.NONE),
 
     r.NodeStatus:    Operation(LOCAL, P.NONE),
@@ -141,25 +156,26 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.ChangeSetting: Operation(ADMIN, P.SETTINGS, cluster.change_setting, "reason",
                                since=SETTINGS_SINCE),
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
-                               since=RECOVERY_WAIT_SINCE),
+                               since=RECOVERY_WAIT_SINCE, scope=TABLE),
     r.ReplaceShard:  Operation(ADMIN, P.MEMBERS, shards.replace_shard, "reason", since=SHARDS_SINCE),
     r.ConfirmShard:  Operation(MEMBERS, P.MEMBERS),
-    r.ReadBackup:    Operation(READ, P.BACKUP, sheddable=True),
+    r.ReadBackup:    Operation(READ, P.BACKUP, sheddable=True, scope=TABLE),
 
     r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys,
-                               sheddable=True, grows=True, since=KEYS_SINCE),
-    r.CompactKeys:   Operation(LOG, P.KEYS, keys.compact_keys, since=KEYS_SINCE),
+                               sheddable=True, grows=True, since=KEYS_SINCE, scope=TABLE),
+    r.CompactKeys:   Operation(LOG, P.KEYS, keys.compact_keys, since=KEYS_SINCE,
+                               scope=TABLE, rated=True),
     r.GrantLease:    Operation(LOG, P.ANY_LOCK, keys.grant_lease,
-                               sheddable=True, grows=True, since=KEYS_SINCE),
-    r.RevokeLease:   Operation(LOG, P.LEASE, keys.revoke_lease, since=KEYS_SINCE),
-    r.KeepLease:     Operation(RENEW, P.LEASE),
-    r.ReadKeys:      Operation(READ, P.KEYS, sheddable=True),
-    r.ReadLease:     Operation(READ, P.LEASE, sheddable=True),
-    r.ListLeases:    Operation(READ, P.LEASE, sheddable=True),
-    r.WatchKeys:     Operation(LOCAL, P.KEYS),
-    r.CancelKeyWatch: Operation(LOCAL, P.NONE),
-    r.FlushKeyWatch: Operation(LOCAL, P.NONE),
-    r.AckKeyEvents:  Operation(LOCAL, P.NONE),
+                               sheddable=True, grows=True, since=KEYS_SINCE, scope=TABLE),
+    r.RevokeLease:   Operation(LOG, P.LEASE, keys.revoke_lease, since=KEYS_SINCE, scope=TABLE),
+    r.KeepLease:     Operation(RENEW, P.LEASE, scope=TABLE),
+    r.ReadKeys:      Operation(READ, P.KEYS, sheddable=True, scope=TABLE, rated=True),
+    r.ReadLease:     Operation(READ, P.LEASE, sheddable=True, scope=TABLE, rated=True),
+    r.ListLeases:    Operation(READ, P.LEASE, sheddable=True, scope=TABLE, rated=True),
+    r.WatchKeys:     Operation(LOCAL, P.KEYS, scope=TABLE),
+    r.CancelKeyWatch: Operation(LOCAL, P.NONE, scope=TABLE),
+    r.FlushKeyWatch: Operation(LOCAL, P.NONE, scope=TABLE),
+    r.AckKeyEvents:  Operation(LOCAL, P.NONE, scope=TABLE),
 
     r.ExpireLock:    Operation(INTERNAL, None, leases.expire_lock, "resource token"),
     r.LoggedRenew:   Operation(INTERNAL, None, leases.logged_renew, "resource token"),
@@ -179,3 +195,8 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.MemberChange:  Operation(INTERNAL, None, cluster.audit_only),
 }
 # fmt: on
+
+
+def kinds_where(holds: Callable[[Operation], object]) -> frozenset[type[r.Request]]:
+    """Return the types of the requests whose row meets a condition."""
+    return frozenset(kind for kind, operation in OPERATIONS.items() if holds(operation))
