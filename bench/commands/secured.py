@@ -20,7 +20,7 @@ from bench.report.results import EMPTY_SLICE, BenchError, write
 from bench.report.table import table
 from bench.stats.summaries import mean_ratio
 from raftlock.loadgen.load import find_leader
-from raftlock.replica.tenants.quotas import Quota
+from raftlock.replica.access.quotas import Quota
 
 MEASURED = ("pipelined", "closed_64", "closed_1")
 QUOTAS = '[[quota]]\nwho = ["*"]\n' + "".join(f"{name} = 10_000_000\n" for name in Quota._fields)

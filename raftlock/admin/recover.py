@@ -14,7 +14,7 @@ from raftlock.locks import LockTable, UnknownVersion
 from raftlock.locks.placement import Placement
 from raftlock.locks.queries import ttl_slices
 from raftlock.locks.versions import SHARDS_SINCE
-from raftlock.replica.disk.jobs import load_snapshot
+from raftlock.replica.jobs.disk import load_snapshot
 from raftlock.replica.leader.batcher import alone
 from raftlock.storage import Disk, Recovered, Store, StoreConfig
 from raftlock.storage.errors import disk_errors

@@ -22,7 +22,7 @@ from raftlock.audit.segments.format import Record
 from raftlock.audit.segments.reader import Directory
 from raftlock.locks import Grant, LockTable, UnknownCommand
 from raftlock.locks.snapshot.dirty import stop_tracking
-from raftlock.replica.disk.jobs import load_chunks
+from raftlock.replica.jobs.disk import load_chunks
 from raftlock.storage.disk import Disk as DiskPort
 from raftlock.storage.snapshots import PREFIX, SUFFIX, SnapshotFiles, SnapshotWriter, read_meta
 from raftlock_wire.entry import EntryKind, SnapshotMeta

@@ -9,7 +9,7 @@ from raftlock.planning.constants import Constants
 from raftlock.planning.prices import GIB, Prices
 from raftlock.planning.usage import ShardLoad, usage
 from raftlock.planning.workload import Workload
-from raftlock.replica.leader.table_limit import default_limit
+from raftlock.replica.members.table_limit import default_limit
 from raftlock.server.config.connection_limits import default_limits
 from raftlock_wire import limits
 

@@ -3,9 +3,9 @@
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from raftlock.replica.audit.jobs import AuditJob
-from raftlock.replica.audit.query_jobs import RecordsJob
-from raftlock.replica.disk.jobs import Job
+from raftlock.replica.jobs.audit import AuditJob
+from raftlock.replica.jobs.disk import Job
+from raftlock.replica.jobs.queries import RecordsJob
 from raftlock_wire.ids import NodeId
 
 type ClientFrame = tuple[int, bytes]

@@ -23,34 +23,34 @@ from typing import Any
 from raftlock.locks import LockTable, Placement
 from raftlock.raft import AppendEntries, Message, Raft, Ready, Role
 from raftlock.replica import peer_messages
+from raftlock.replica.access.authorization import Access
 from raftlock.replica.admission.admission import Admission
-from raftlock.replica.admission.authorization import Access
-from raftlock.replica.admission.connections import UNKNOWN_KEY, Clients
-from raftlock.replica.admission.outbox import Outbox
-from raftlock.replica.apply import Applier
-from raftlock.replica.audit.copies import AuditCopies
-from raftlock.replica.audit.jobs import AuditJob
+from raftlock.replica.admission.refusal_counts import RefusalCounts
+from raftlock.replica.apply.applier import Applier
+from raftlock.replica.apply.completions import Completions
+from raftlock.replica.apply.maintenance import Maintenance
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.audit.refusal_counts import RefusalCounts
+from raftlock.replica.clients.connections import UNKNOWN_KEY, Clients
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
-from raftlock.replica.confirmation import Confirmation
 from raftlock.replica.disk.commit_notes import CommitNotes
-from raftlock.replica.disk.completions import Completions
-from raftlock.replica.disk.jobs import Job, NoteCommitJob, ReadChunkJob, StoreChunkJob, WriteJob
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects, PeerFrame
+from raftlock.replica.jobs.audit import AuditJob
+from raftlock.replica.jobs.disk import Job, NoteCommitJob, ReadChunkJob, StoreChunkJob, WriteJob
 from raftlock.replica.leader.due_commands import has_sweeps
 from raftlock.replica.leader.leadership import Leadership
-from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
-from raftlock.replica.leader.slow_disk import DiskGuard
-from raftlock.replica.leader.table_limit import TableLimit
-from raftlock.replica.leader.transfers import Transfers
-from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.replica.leases.clock import LeaseClock
-from raftlock.replica.maintenance import Maintenance
-from raftlock.replica.removal import Removal
+from raftlock.replica.members.audit_copies import AuditCopies
+from raftlock.replica.members.confirmation import Confirmation
+from raftlock.replica.members.membership import Members
+from raftlock.replica.members.removal import Removal
+from raftlock.replica.members.slow_disk import DiskGuard
+from raftlock.replica.members.table_limit import TableLimit
+from raftlock.replica.members.transfers import Transfers
+from raftlock.replica.members.versions import MemberVersions
 from raftlock.replica.shards import placement_of
 from raftlock.replica.stalls import Stalls
 from raftlock.replica.status import ReplicaStatus

@@ -4,7 +4,7 @@ The cause may be a long turn, a busy CPU or a paused machine.
 """
 
 from raftlock.raft import Raft
-from raftlock.replica.leader.slow_disk import DiskGuard
+from raftlock.replica.members.slow_disk import DiskGuard
 from raftlock_wire.ids import NO_NODE
 
 

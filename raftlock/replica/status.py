@@ -6,16 +6,16 @@ from typing import Protocol
 from raftlock.locks import Placement
 from raftlock.raft import Raft, Role
 from raftlock.replica.admission.admission import Admission
-from raftlock.replica.admission.classify import AUDIT_FULL, DISK_FULL
-from raftlock.replica.apply import Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.clients.frames import AUDIT_FULL, DISK_FULL
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
-from raftlock.replica.leader.transfers import Transfers
 from raftlock.replica.leases.clock import LeaseClock
-from raftlock.replica.removal import Removal
+from raftlock.replica.members.removal import Removal
+from raftlock.replica.members.transfers import Transfers
 from raftlock_wire.ids import NO_NODE, NodeId
 
 ROLES = (*(role.name.lower() for role in Role), "learner", "removed")

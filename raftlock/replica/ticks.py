@@ -11,7 +11,7 @@ from typing import Protocol
 
 from raftlock.raft import Raft
 from raftlock.replica.admission.admission import Admission
-from raftlock.replica.apply import Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leases.clock import LeaseClock

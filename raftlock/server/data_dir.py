@@ -10,8 +10,8 @@ from raftlock.audit import AuditDisk, AuditLog, CutRule, RetentionPolicy
 from raftlock.locks import VERSIONS, LockTable, Placement, Versions
 from raftlock.raft import Diverged, Raft, RaftConfig, RolledBack
 from raftlock.replica.config import ReplicaConfig
-from raftlock.replica.disk.jobs import Loaded, load_snapshot
 from raftlock.replica.handshake import BootstrapSet, Callee, PeerHello
+from raftlock.replica.jobs.disk import Loaded, load_snapshot
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig
 from raftlock.storage import Disk, NotOurs, OsDisk, Prepared, Recovered, Store, StoreConfig

@@ -8,7 +8,7 @@ import re
 import time
 from typing import Any
 
-from raftlock.replica.disk.jobs import Job, JobRunner, SaveSnapshotJob, WriteJob
+from raftlock.replica.jobs.disk import Job, JobRunner, SaveSnapshotJob, WriteJob
 from raftlock.storage import Store
 from raftlock.telemetry.counters import Counters
 from raftlock.telemetry.histogram import DURATION_US, Histogram

@@ -19,8 +19,8 @@ from raftlock.gateways.shards.inbound import Channel, InboundLinks
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.raft import Diverged, RolledBack
 from raftlock.replica import handshake
-from raftlock.replica.disk.jobs import Job
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import Job
 from raftlock.replica.replica import Replica
 from raftlock.server.audit.shard_label import ShardLabel
 from raftlock.server.audit.shipper_process import ShippedFile, ShipperSupervisor, shipper_command

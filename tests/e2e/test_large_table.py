@@ -7,7 +7,7 @@ import pytest
 
 from raftlock.client import AsyncClient, Client, QuotaExceeded
 from raftlock.locks.store.name_index import LIST_MERGE_MAX
-from raftlock.replica.leader.table_limit import default_limit
+from raftlock.replica.members.table_limit import default_limit
 from raftlock.server.runtime.memory import memory_limit
 from raftlock_wire import limits
 from tests.e2e.conftest import Cluster

@@ -8,7 +8,7 @@ import pytest
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
 from raftlock.replica.config import ReplicaConfig
-from raftlock.replica.disk.jobs import WriteDone
+from raftlock.replica.jobs.disk import WriteDone
 from raftlock.replica.leases.suspects import SEARCH_AFTER_US, Suspects
 from raftlock.replica.replica import Replica
 from raftlock.storage.metadata import VoteFile

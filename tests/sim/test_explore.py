@@ -25,9 +25,10 @@ from raftlock.locks.queries import RenewalClass
 from raftlock.raft import core, election, replication
 from raftlock.raft.quorum import quorum_value
 from raftlock.raft.state import RaftState, Role
+from raftlock.replica.leader import renewals
 from raftlock.replica.leader.read_index import Reads
-from raftlock.replica.leases import deadlines, renewals
-from raftlock.replica.leases.renewals import Renewals
+from raftlock.replica.leader.renewals import Renewals
+from raftlock.replica.leases import deadlines
 from raftlock.replica.replica import Replica
 from raftlock_wire.answers import Answer, Cancelled
 from raftlock_wire.entry import EntryKind, HardState

@@ -17,9 +17,9 @@ from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.core import ClientSession
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
-from raftlock.replica import deferred_free
+from raftlock.replica.apply import deferred_free
 from raftlock.replica.config import ReplicaConfig
-from raftlock.replica.disk.jobs import WriteDone, WriteJob
+from raftlock.replica.jobs.disk import WriteDone, WriteJob
 from raftlock.replica.leases import inherited
 from raftlock.replica.replica import Replica
 from raftlock_wire.entry import HardState

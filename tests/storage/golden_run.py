@@ -25,9 +25,9 @@ from raftlock.audit import AUDIT_DIRECTORY, CutRule
 from raftlock.audit.segments.verify import verify
 from raftlock.locks import VERSIONS, LockTable
 from raftlock.locks.snapshot import dirty
-from raftlock.replica.audit.jobs import AuditJob, AuditRunner
-from raftlock.replica.disk.jobs import Job, JobRunner
 from raftlock.replica.handshake import BootstrapSet
+from raftlock.replica.jobs.audit import AuditJob, AuditRunner
+from raftlock.replica.jobs.disk import Job, JobRunner
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import DataDir, open_store

@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 from raftlock.admin.init.plan import Node, Plan
-from raftlock.replica.admission.authorization import MAY, digest_of
+from raftlock.replica.access.authorization import MAY, digest_of
 from raftlock.transport.hosts import ip_of, is_loopback
 
 ADMIN = "admin"

@@ -8,7 +8,7 @@ from raftlock.gateways.ports import LocalNode
 from raftlock.gateways.shards import link
 from raftlock.gateways.shards.link import Batcher, Beat, Close, Data, Health, Named, Open
 from raftlock.replica import handshake
-from raftlock.replica.admission.connections import goodbye
+from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large

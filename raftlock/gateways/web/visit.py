@@ -9,7 +9,7 @@ from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import InvalidCredentials, NotServed, Overloaded
 from raftlock.gateways.local.model import Caller, Members, NodeStatus
 from raftlock.gateways.shards.router import Router
-from raftlock.replica.admission.authorization import Rights, denied
+from raftlock.replica.access.authorization import Rights, denied
 from raftlock.replica.replica import Replica
 from raftlock_wire.requests import Describe, ForceRelease, Request
 

@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from raftlock.locks import Placement
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.authorization import Rights, refusals_by_rights
+from raftlock.replica.access.authorization import Rights, refusals_by_rights
+from raftlock.replica.access.concealing import ids_to_conceal
 from raftlock.replica.admission.budget import (
     FRAME_WORK,
     OVER_QUOTA_WORK,
@@ -16,16 +17,13 @@ from raftlock.replica.admission.budget import (
     Budget,
     unlogged_work,
 )
-from raftlock.replica.admission.classify import ClassifiedFrame, classify, overloaded
-from raftlock.replica.admission.concealing import ids_to_conceal
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.connections import Clients, goodbye, refused_hello
-from raftlock.replica.admission.decode import Message, decode_frame
+from raftlock.replica.admission.enforcement import Enforcement, Release
 from raftlock.replica.admission.forwarding import Forwarder
+from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.admission.inbox import Inbox
 from raftlock.replica.admission.leaderless import PendingForLeader
 from raftlock.replica.admission.local import LocalRequests, StatusReport
-from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.admission.refusal_counts import RefusalCounts
 from raftlock.replica.admission.table_checks import (
     ALL_LOGGED_SINCE,
     refusals_by_version,
@@ -33,17 +31,19 @@ from raftlock.replica.admission.table_checks import (
     refusals_of_values,
 )
 from raftlock.replica.admission.tracing import trace_notice
-from raftlock.replica.apply import Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.audit.refusal_counts import RefusalCounts
-from raftlock.replica.confirmation import Confirmation
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients, goodbye, refused_hello
+from raftlock.replica.clients.decode import Message, decode_frame
+from raftlock.replica.clients.frames import ClassifiedFrame, classify, overloaded
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
-from raftlock.replica.identify import Identifications
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.members.confirmation import Confirmation
 from raftlock.replica.shards import placement_of, refusals_by_placement
-from raftlock.replica.tenants.enforcement import Enforcement, Release
 from raftlock.replica.watches.keys.watches import KeyWatches
 from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters

@@ -3,8 +3,8 @@
 from collections.abc import Hashable
 from heapq import heappop, heappush
 
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.fair_queue import FairQueue
 
 type Frame = tuple[bytes, int]
 """A payload, and the lease clock of the last turn before it arrived."""

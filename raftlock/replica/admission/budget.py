@@ -4,16 +4,16 @@ from collections import Counter
 from collections.abc import Sequence
 
 from raftlock.locks import LockTable
-from raftlock.replica.admission.classify import (
+from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import (
     AUDIT_FULL,
     DISK_FULL,
     QUEUE_FULL,
     overloaded,
     page_rows,
 )
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.key_writes import weigh
-from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.clients.key_writes import weigh
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.tenants.tenants import Tenant

@@ -6,7 +6,7 @@ A connection's close is always reported after its last request.
 from collections import deque
 
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.leadership import Leadership
 from raftlock_wire import limits

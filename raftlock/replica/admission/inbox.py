@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable
 
 from raftlock.replica.admission.backlog import Backlog, Frame
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.tenants.tenants import Tenants
 from raftlock_wire import limits
 from raftlock_wire.requests import KeepAlive, KeepLease, Renew

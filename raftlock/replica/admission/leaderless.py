@@ -5,8 +5,8 @@ An election usually takes less time than a client's pause between two attempts.
 
 from collections import OrderedDict, deque
 
-from raftlock.replica.admission.classify import ClassifiedFrame
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import ClassifiedFrame
 from raftlock_wire.limits import LEADERLESS_MS
 
 

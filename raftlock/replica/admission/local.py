@@ -3,13 +3,13 @@
 from collections.abc import Callable, Mapping, Sequence
 
 from raftlock.locks.keys.reads import KeyReads
-from raftlock.replica.admission.classify import bad_request
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.outbox import Outbox
-from raftlock.replica.apply import Applier
+from raftlock.replica.admission.identify import Identifications
+from raftlock.replica.admission.refusal_counts import RefusalCounts
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.audit.queries import AuditQueries
-from raftlock.replica.audit.refusal_counts import RefusalCounts
-from raftlock.replica.identify import Identifications
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import bad_request
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.queries import read_answer
 from raftlock.replica.watches.keys.watches import KeyWatches, KeyWatchRequest

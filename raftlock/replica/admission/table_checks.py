@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.admission.authorization import Rights, forbidden
-from raftlock.replica.admission.classify import overloaded
+from raftlock.replica.access.authorization import Rights, forbidden
+from raftlock.replica.clients.frames import overloaded
 from raftlock_wire.answers import Answer
 from raftlock_wire.keys import Compare, KeysRefused, Problem, Put, parts_of
 from raftlock_wire.requests import ForceRelease, ReadKeys, Request, WriteKeys

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.decode import Message
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.decode import Message
 from raftlock.replica.effects import Notice
 from raftlock_wire.ids import NodeId
 

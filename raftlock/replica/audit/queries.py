@@ -5,12 +5,12 @@ One page is read at a time. The queue is bounded, both in total and per connecti
 
 from collections import deque
 
-from raftlock.replica.admission.classify import overloaded
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.connections import Clients
-from raftlock.replica.admission.outbox import Outbox
-from raftlock.replica.audit.query_jobs import RecordsJob, RecordsRead
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients
+from raftlock.replica.clients.frames import overloaded
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.queries import RecordsJob, RecordsRead
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.answers import Answer
 from raftlock_wire.limits import AUDIT_READS_MAX, AUDIT_READS_PER_CONNECTION_MAX

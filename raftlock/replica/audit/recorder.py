@@ -15,7 +15,8 @@ from raftlock.audit import (
     encode_results,
 )
 from raftlock.locks import Applied
-from raftlock.replica.audit.jobs import (
+from raftlock.replica.effects import Notice
+from raftlock.replica.jobs.audit import (
     AtLimitJob,
     AuditJob,
     CheckpointJob,
@@ -25,7 +26,6 @@ from raftlock.replica.audit.jobs import (
     ShippedJob,
     ShowJob,
 )
-from raftlock.replica.effects import Notice
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.limits import AUDIT_UNDER_WAY_SIZE_MAX
 

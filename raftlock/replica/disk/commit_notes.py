@@ -1,8 +1,8 @@
 """Persists the commit index, so that a restarted node still rejects a leader that lacks those entries."""
 
 from raftlock.raft import Raft
-from raftlock.replica.disk.jobs import NoteCommitJob
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import NoteCommitJob
 
 NOTE_EVERY_US = 100_000
 

@@ -7,8 +7,8 @@ preallocated, which is also how a full disk is detected.
 
 from collections import deque
 
-from raftlock.replica.disk.jobs import PrepareJob, SealJob, WriteDone, WriteJob
 from raftlock.replica.effects import Effects, PeerFrame
+from raftlock.replica.jobs.disk import PrepareJob, SealJob, WriteDone, WriteJob
 from raftlock.storage import Prepared
 from raftlock_wire.entry import Write
 

@@ -7,8 +7,8 @@ from raftlock.locks.snapshot.dirty import increment_pays
 from raftlock.locks.snapshot.writer import SnapshotStream
 from raftlock.raft import PeerView
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.disk.jobs import SaveSnapshotJob
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import SaveSnapshotJob
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX

@@ -12,7 +12,7 @@ from raftlock.locks import LockTable
 from raftlock.locks.keys.reads import busy
 from raftlock.locks.placement import Placement
 from raftlock.locks.queries import ttl_slices
-from raftlock.replica.admission.classify import overloaded
+from raftlock.replica.clients.frames import overloaded
 from raftlock.replica.leader.queries import settings_of
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, BackupKey, BackupPage, Refused

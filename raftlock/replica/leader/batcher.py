@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, NamedTuple
 
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.fair_queue import FairQueue
 from raftlock_wire.codec import array_header
 from raftlock_wire.limits import LIGHT_REQUESTS_MAX
 from raftlock_wire.own import pack_own

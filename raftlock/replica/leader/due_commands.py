@@ -9,9 +9,9 @@ from raftlock.locks import LockTable, open_sweeps
 from raftlock.locks.commands.sweeps import Swept, sweep_steps
 from raftlock.replica.leader.batcher import Batcher, Group
 from raftlock.replica.leader.read_index import RenewItem
+from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leader.weights import hidden_names
 from raftlock.replica.leases.deadlines import Deadlines
-from raftlock.replica.leases.renewals import Renewals
 from raftlock.replica.leases.timers import NEVER_US
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.limits import DUE_STEPS_PER_ENTRY_MAX, TIMEOUTS_PER_ENTRY_MIN

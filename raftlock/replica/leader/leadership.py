@@ -12,9 +12,9 @@ from typing import Any
 from raftlock.locks import Applied, LockTable, queries
 from raftlock.locks.keys.reads import KeyReads
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.admission.classify import ClassifiedFrame, bad_request, overloaded, page_rows
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import ClassifiedFrame, bad_request, overloaded, page_rows
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.leader.backups import Backups
 from raftlock.replica.leader.batcher import BATCH_SHARE, Batch, Batcher, Group
 from raftlock.replica.leader.due_commands import DueCommands
@@ -25,11 +25,11 @@ from raftlock.replica.leader.queries import (
     settings_of,
 )
 from raftlock.replica.leader.read_index import Read, Reads, Renewal, RenewItem, Waiting
+from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leader.routes import Routes
 from raftlock.replica.leader.weights import hidden_names, split
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.in_flight import can_affect_lease
-from raftlock.replica.leases.renewals import Renewals
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import (

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from msgspec import Raw
 
 from raftlock.locks import Terms
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.leases.renewal_groups import RenewalGroup
 from raftlock_wire.answers import LeaseAnswer, Renewed
 from raftlock_wire.codec import array_header

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any
 
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 
 BUCKETS, RUN_BITS = 64, 12
 """Runs of consecutive sessions take turns among the dicts, so that no two dicts grow at once."""

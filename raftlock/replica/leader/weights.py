@@ -5,7 +5,7 @@ Twenty bytes can name a grant or a waiter that has 64 claims, and apply then wor
 
 from raftlock.locks import LockTable
 from raftlock.locks.model import ClaimGrant, ClaimWaiter
-from raftlock.replica.admission.classify import QUEUE_FULL, ClassifiedFrame, classify
+from raftlock.replica.clients.frames import QUEUE_FULL, ClassifiedFrame, classify
 from raftlock_wire.codec import array_header, split_array
 from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.requests import (

@@ -7,7 +7,7 @@ from collections.abc import Hashable, Sequence
 from raftlock.locks import LockTable
 from raftlock.locks.granting import can_grant, fits
 from raftlock.locks.store.holders import NO_LIMIT, Load
-from raftlock.replica.tenants.quotas import Quota, Quotas
+from raftlock.replica.access.quotas import Quota, Quotas
 from raftlock_wire.requests import Acquire, AcquireClaims, Claim, OpenSession, Request
 
 

@@ -1,6 +1,6 @@
 """Decides when a node is too far out of date to serve watches."""
 
-from raftlock.replica.apply import Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.leader.leadership import Leadership
 from raftlock_wire import limits
 

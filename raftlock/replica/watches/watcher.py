@@ -1,6 +1,6 @@
 """The state of one open watch."""
 
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.watches.changes import Place
 from raftlock_wire.requests import Watch
 

@@ -7,12 +7,12 @@ buffer, and the watchers of a busy name get many changes in one event.
 from collections import OrderedDict
 from itertools import islice
 
-from raftlock.replica.admission.authorization import may_watch
-from raftlock.replica.admission.classify import bad_request
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.connections import Clients
-from raftlock.replica.admission.outbox import Outbox
-from raftlock.replica.apply import Applier
+from raftlock.replica.access.authorization import may_watch
+from raftlock.replica.apply.applier import Applier
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients
+from raftlock.replica.clients.frames import bad_request
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.watches.changes import Parcel
 from raftlock.replica.watches.cut_off import WHY_CUT_OFF, CutOff

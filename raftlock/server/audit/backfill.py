@@ -33,8 +33,8 @@ from raftlock.audit.segments.format import (
 from raftlock.audit.segments.fragments import fragment_header
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.retention import FETCHED, AuditUsage
-from raftlock.replica.audit.copies import Needs
-from raftlock.replica.audit.jobs import FillJob, FillOpenJob
+from raftlock.replica.jobs.audit import FillJob, FillOpenJob
+from raftlock.replica.members.audit_copies import Needs
 from raftlock.server.audit.spool import Spool
 from raftlock.telemetry import logs
 from raftlock_wire.errors import BadFrame

@@ -17,7 +17,7 @@ from pathlib import Path
 from raftlock.audit import Finished, RetentionPolicy
 from raftlock.audit.segments.backfill import Part
 from raftlock.replica import handshake
-from raftlock.replica.audit.jobs import FillJob, FillOpenJob
+from raftlock.replica.jobs.audit import FillJob, FillOpenJob
 from raftlock.server.audit.backfill import Backfiller, BackfillView
 from raftlock.transport.blocking import connect, interrupt, receive
 from raftlock.transport.frames import frame

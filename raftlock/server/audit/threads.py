@@ -12,15 +12,15 @@ from raftlock.audit import AUDIT_DIRECTORY, AuditLog
 from raftlock.audit.segments.backfill import Part
 from raftlock.audit.segments.reader import Directory
 from raftlock.replica import handshake
-from raftlock.replica.audit.jobs import AuditJob, AuditRunner, FillJob, FillOpenJob, FitJob
-from raftlock.replica.audit.query_jobs import (
+from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.audit import AuditJob, AuditRunner, FillJob, FillOpenJob, FitJob
+from raftlock.replica.jobs.queries import (
     BlockJob,
     PartJob,
     QueryJob,
     RecordsRead,
     RecordsRunner,
 )
-from raftlock.replica.effects import Effects
 from raftlock.replica.peer_messages import AUDIT_NEEDS_SINCE
 from raftlock.replica.replica import Replica
 from raftlock.server.audit.backfill import BackfillView

@@ -17,8 +17,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftlock.replica.admission.authorization import BACKUP, MAY, Access, Rule, digest_of
-from raftlock.replica.admission.principals import PRINCIPAL, SUBJECT, issuer_and_subject
+from raftlock.replica.access.authorization import BACKUP, MAY, Access, Rule, digest_of
+from raftlock.replica.access.principals import PRINCIPAL, SUBJECT, issuer_and_subject
 from raftlock.server.config.access_fields import (
     Wrong,
     only_known,

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from raftlock.replica.tenants.quotas import Quota, QuotaRule, Quotas
+from raftlock.replica.access.quotas import Quota, QuotaRule, Quotas
 from raftlock.server.config.access_fields import Wrong, only_known, tables_of, who_of
 from raftlock_wire.limits import NUMBER_MAX, TTL_MS_MIN
 

@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
-from raftlock.replica.admission.authorization import Access
+from raftlock.replica.access.authorization import Access
 from raftlock.replica.replica import Replica
 from raftlock.server.config.access_file import AccessFile
 from raftlock.server.config.load import ServerConfig

@@ -15,7 +15,7 @@ from queue import Empty, SimpleQueue
 from typing import Any
 from urllib.parse import urlsplit
 
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.principals import Issuer
 from raftlock.transport.hosts import is_loopback
 from raftlock.transport.threads import start_thread
 from raftlock.transport.tls import BadPem, calling

@@ -14,9 +14,9 @@ from itertools import islice, takewhile
 from typing import Protocol
 
 from raftlock.gateways.ports import ClientPort
-from raftlock.replica.admission.authorization import Access, digest_of
-from raftlock.replica.admission.decode import decode_frame
-from raftlock.replica.admission.principals import TokenVerdict
+from raftlock.replica.access.authorization import Access, digest_of
+from raftlock.replica.access.principals import TokenVerdict
+from raftlock.replica.clients.decode import decode_frame
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.server.identity.admitted import Admitted
 from raftlock.server.identity.key_ring import KeyRing

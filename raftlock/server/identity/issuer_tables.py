@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.principals import Issuer
 from raftlock.server.config.access_fields import Wrong, only_known, tables_of, texts_of
 from raftlock.server.config.user_paths import expand
 from raftlock.transport.hosts import is_loopback

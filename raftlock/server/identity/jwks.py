@@ -5,7 +5,7 @@ from typing import Any
 
 from jwt import PyJWK, PyJWTError
 
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity.download import JWKS_SIZE_MAX, download
 
 ALGORITHMS = (

@@ -9,7 +9,7 @@ from functools import partial
 
 from jwt import PyJWK
 
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity.jwks import JwksError, Keys, load_keys
 from raftlock.telemetry import logs
 from raftlock.transport.threads import in_thread

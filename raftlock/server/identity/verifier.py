@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import jwt
 
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity.jwks import ALGORITHMS
 from raftlock.server.identity.key_ring import Key, KeyRing
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import cast
 
 from raftlock.replica import handshake
+from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.effects import IdentifyJob
-from raftlock.replica.identify import Identifications
 from raftlock.server.config.addresses import split_advertised
 from raftlock.transport.dialer import Dialer
 from raftlock.transport.frames import frame

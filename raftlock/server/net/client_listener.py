@@ -5,7 +5,7 @@ from typing import Protocol
 
 from raftlock.gateways.etcd.order import Identity
 from raftlock.gateways.ports import LocalNode
-from raftlock.replica.admission.connections import goodbye
+from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import Replica
 from raftlock.server.meter import Meter
 from raftlock.server.runtime.rlimit import Descriptors

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftlock.admin.recover import CannotRecover, Old, begin, read_old, refuse_for_us
 from raftlock.locks import LockTable
-from raftlock.replica.disk.jobs import load_snapshot
+from raftlock.replica.jobs.disk import load_snapshot
 from raftlock.server.data_dir import open_store
 from raftlock.storage import Recovered, StorageError, Store, StoreConfig
 from raftlock_wire.codec import pack

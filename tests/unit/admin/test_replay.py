@@ -13,7 +13,7 @@ from raftlock.admin.replay import CannotRestore, Moment, Replay, changes, locks_
 from raftlock.audit import AuditLog
 from raftlock.audit.segments.writer import PENDING
 from raftlock.locks import LockTable
-from raftlock.replica.disk.jobs import AUDIT_CHUNK
+from raftlock.replica.jobs.disk import AUDIT_CHUNK
 from raftlock.storage.disk_os import OsDisk
 from raftlock.storage.snapshots import SnapshotWriter
 from raftlock_wire.codec import pack

@@ -13,7 +13,7 @@ from raftlock.planning.prices import GIB
 from raftlock.planning.sizing import TooLarge
 from raftlock.planning.usage import ShardLoad, entry_rate, share_of_loop, usage, with_cache_misses
 from raftlock.planning.workload import Workload, table_size
-from raftlock.replica.leader.table_limit import default_limit
+from raftlock.replica.members.table_limit import default_limit
 from tests.unit.planning.round_numbers import BASIS, CONSTANTS
 
 LOAD = Workload(rate=30_000, peak=100_000, locks=4_000_000)

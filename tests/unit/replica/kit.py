@@ -10,10 +10,10 @@ from typing import Any
 
 from raftlock.locks import VERSIONS, LockTable, Versions
 from raftlock.raft import Raft, RaftConfig
-from raftlock.replica.audit.query_jobs import RecordsJob
 from raftlock.replica.config import ReplicaConfig
-from raftlock.replica.disk.jobs import Job, PrepareJob, WriteDone, WriteJob
 from raftlock.replica.effects import Notice
+from raftlock.replica.jobs.disk import Job, PrepareJob, WriteDone, WriteJob
+from raftlock.replica.jobs.queries import RecordsJob
 from raftlock.replica.replica import Replica
 from raftlock.storage import Prepared
 from raftlock_wire.codec import pack, unpack

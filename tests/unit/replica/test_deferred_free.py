@@ -6,8 +6,8 @@ from collections import Counter
 from itertools import pairwise
 
 from raftlock.locks import LockTable
-from raftlock.replica.deferred_free import FREE_SLICE
-from raftlock.replica.disk.jobs import InstallJob, Loaded
+from raftlock.replica.apply.deferred_free import FREE_SLICE
+from raftlock.replica.jobs.disk import InstallJob, Loaded
 from raftlock.replica.replica import Replica
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, Term

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from raftlock.raft.log import Log
-from raftlock.replica.leases import renewals, timers
+from raftlock.replica.leader import renewals
+from raftlock.replica.leases import timers
 from raftlock.replica.watches.history import History
 from raftlock_wire import limits
 from raftlock_wire.limits import SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN

@@ -4,9 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftlock.replica import apply, maintenance
+from raftlock.replica.apply import applier as apply
+from raftlock.replica.apply import maintenance
 from raftlock.replica.disk import snapshot_policy
-from raftlock.replica.disk.jobs import SaveSnapshotJob
+from raftlock.replica.jobs.disk import SaveSnapshotJob
 from raftlock.replica.leader import batcher
 from tests.unit.replica.kit import ACQUIRE, MS, Nodes
 

@@ -6,8 +6,9 @@ import pytest
 
 from raftlock.locks import VERSIONS, LockTable
 from raftlock.locks.versions import MANY_SESSIONS_SINCE
-from raftlock.replica.admission import connections, forwarding
+from raftlock.replica.admission import forwarding
 from raftlock.replica.admission.backlog import Backlog
+from raftlock.replica.clients import connections
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.requests import Genesis, SetSettings, SetVersion
 from raftlock_wire.status import Status

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftlock.replica import apply as applier
+from raftlock.replica.apply import applier
 from raftlock.replica.leader.proposer import KEEP_ALIVE_ROUNDS_US
 from raftlock.replica.ticks import PUT_OFF_SIZE, TURN_EVERY_US
 from raftlock_wire.codec import pack

@@ -5,9 +5,9 @@ import errno
 import pytest
 
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.inbox import Inbox
-from raftlock.replica.disk.jobs import InstallJob, JobRunner, SaveSnapshotJob, StoreChunkJob
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.jobs.disk import InstallJob, JobRunner, SaveSnapshotJob, StoreChunkJob
 from raftlock.replica.leases import timers
 from raftlock_wire import limits
 from raftlock_wire.entry import SnapshotMeta

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.raft.state import LINK_LOST_PAUSE_US
-from raftlock.replica import apply as applier
+from raftlock.replica.apply import applier
 from raftlock.replica.replica import Replica
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status

@@ -2,8 +2,7 @@
 
 import pytest
 
-from raftlock.replica import apply as applier
-from raftlock.replica import deferred_free
+from raftlock.replica.apply import applier, deferred_free
 from raftlock.replica.leader import batcher
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import ACQUIRE, RELEASE, Nodes, renew, with_lock

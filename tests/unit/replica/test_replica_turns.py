@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.replica import apply as applier
-from raftlock.replica.disk.jobs import WriteJob
+from raftlock.replica.apply import applier
+from raftlock.replica.jobs.disk import WriteJob
 from raftlock.replica.leases.timers import TICK_US
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
@@ -282,8 +282,8 @@ def test_a_frame_of_renewals_is_the_work_of_many_turns(
 ) -> None:
     """One frame may hold 70,000 leases. They are neither all extended in one turn, nor answered."""
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 10)
-    monkeypatch.setattr("raftlock.replica.leases.renewals.TOGETHER_MIN", together_min)
-    monkeypatch.setattr("raftlock.replica.leases.renewals.TOGETHER_SHARE", 1)
+    monkeypatch.setattr("raftlock.replica.leader.renewals.TOGETHER_MIN", together_min)
+    monkeypatch.setattr("raftlock.replica.leader.renewals.TOGETHER_SHARE", 1)
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     renewals = nodes.replicas[leader].leadership.renewals
     nodes.send(conn, *(renew(number, *[("r", token)] * 5) for number in range(100, 140)))

@@ -13,7 +13,7 @@ from msgspec.structs import astuple
 
 from raftlock.locks.listing import FROM_THE_START
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.admission.key_writes import weigh
+from raftlock.replica.clients.key_writes import weigh
 from raftlock_wire import limits
 from raftlock_wire import requests as r
 from raftlock_wire.keys import Compare, CompareResult, CompareTarget, Delete, Put, Range, Txn

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from raftlock.audit import AuditLog, RetentionPolicy, RetentionResult
-from raftlock.replica.audit.jobs import AtLimitJob, AuditRunner, ShippedJob
-from raftlock.replica.disk.jobs import JobRunner, SealJob, WriteJob
 from raftlock.replica.handshake import BootstrapSet
+from raftlock.replica.jobs.audit import AtLimitJob, AuditRunner, ShippedJob
+from raftlock.replica.jobs.disk import JobRunner, SealJob, WriteJob
 from raftlock.replica.leader.batcher import alone
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import DataDir, open_store

@@ -8,10 +8,10 @@ from functools import cache
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from raftlock.replica.admission.authorization import Access
-from raftlock.replica.admission.connections import goodbye
-from raftlock.replica.admission.principals import TokenVerdict
-from raftlock.replica.tenants.quotas import QuotaRule, Quotas
+from raftlock.replica.access.authorization import Access
+from raftlock.replica.access.principals import TokenVerdict
+from raftlock.replica.access.quotas import QuotaRule, Quotas
+from raftlock.replica.clients.connections import goodbye
 from raftlock.server.identity.verifier import EXPIRED
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack

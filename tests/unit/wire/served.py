@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 from raftlock.locks import VERSIONS
-from raftlock.replica.audit.jobs import AuditRunner
-from raftlock.replica.audit.query_jobs import RecordsRunner
-from raftlock.replica.disk.jobs import JobRunner
 from raftlock.replica.effects import Effects
 from raftlock.replica.handshake import BootstrapSet, BootstrapTell
+from raftlock.replica.jobs.audit import AuditRunner
+from raftlock.replica.jobs.disk import JobRunner
+from raftlock.replica.jobs.queries import RecordsRunner
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import open_store

@@ -19,20 +19,20 @@ from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.raft import Role, replication, snapshots, transfer
 from raftlock.raft.log import Log
 from raftlock.raft.state import RaftState
-from raftlock.replica.admission import classify
 from raftlock.replica.admission.admission import Admission
-from raftlock.replica.admission.connections import Clients
-from raftlock.replica.audit.refusal_counts import RefusalCounts
+from raftlock.replica.admission.refusal_counts import RefusalCounts
+from raftlock.replica.clients import frames as classify
+from raftlock.replica.clients.connections import Clients
 from raftlock.replica.disk.log_writer import LogWriter
-from raftlock.replica.leader import slow_disk
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leader.read_index import GroupRenewal, Renewal
-from raftlock.replica.leader.transfers import Transfers
-from raftlock.replica.leader.upgrade import MemberVersions
+from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.renewal_groups import LockTimers, RenewalGroup
-from raftlock.replica.leases.renewals import Renewals
+from raftlock.replica.members import slow_disk
+from raftlock.replica.members.transfers import Transfers
+from raftlock.replica.members.versions import MemberVersions
 from raftlock.storage.wal import Wal
 from raftlock_wire.answers import LeaseAnswer, LeaseState
 from raftlock_wire.codec import unpack

@@ -8,8 +8,8 @@ from zlib import crc32
 
 from raftlock.raft import Role
 from raftlock.replica import peer_messages
-from raftlock.replica.disk.jobs import WriteJob
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import WriteJob
 from raftlock.replica.peer_messages import (
     REQUEST_VOTE,
     REQUEST_VOTE_RESULT,

@@ -16,9 +16,9 @@ from raftlock.raft import PeerView, Ready, Role
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.leadership import Leadership
-from raftlock.replica.leader.transfers import Transfers
+from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leases.clock import STALL_US, LeaseClock
-from raftlock.replica.leases.renewals import Renewals
+from raftlock.replica.members.transfers import Transfers
 from raftlock.replica.peer_messages import encode_forward
 from raftlock.replica.replica import Replica
 from raftlock.replica.ticks import Ticks

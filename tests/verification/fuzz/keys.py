@@ -7,8 +7,8 @@ from raftlock.audit.segments.format import Record
 from raftlock.audit.segments.results import encode_results
 from raftlock.locks import KEYS_SINCE, LockTable
 from raftlock.locks.keys.reads import KeyReads
-from raftlock.replica.admission.classify import QUEUE_FULL, classify
-from raftlock.replica.admission.decode import decode_frame
+from raftlock.replica.clients.decode import decode_frame
+from raftlock.replica.clients.frames import QUEUE_FULL, classify
 from raftlock.replica.watches.keys.watcher import Compacted, KeyWatcher
 from raftlock_wire import requests as r
 from raftlock_wire.entry import Entry, EntryKind

@@ -20,8 +20,8 @@ from raftlock.raft import (
     TimeoutNow,
 )
 from raftlock.replica import handshake, peer_messages
-from raftlock.replica.admission.classify import QUEUE_FULL, ClassifiedFrame, classify
-from raftlock.replica.admission.decode import Malformed, decode_frame
+from raftlock.replica.clients.decode import Malformed, decode_frame
+from raftlock.replica.clients.frames import QUEUE_FULL, ClassifiedFrame, classify
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, example
 from raftlock.server.config.toml_file import parse

@@ -96,7 +96,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a renewal that names another resource extends the lease",
         edits=(
             Edit(
-                "raftlock.replica.leases.renewals:Renewals._ordinary", "name == resource and ", ""
+                "raftlock.replica.leader.renewals:Renewals._ordinary", "name == resource and ", ""
             ),
         ),
     ),

@@ -64,7 +64,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a lease ends while its client relies on it (L4)",
         edits=(
             Edit(
-                "raftlock.replica.leases.renewals:Renewals._renew",
+                "raftlock.replica.leader.renewals:Renewals._renew",
                 "self.leases.renew(grant, item.receipt_us)",
                 "grant.resource and self.leases.renew(grant, item.receipt_us)",
             ),

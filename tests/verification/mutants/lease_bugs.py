@@ -5,7 +5,7 @@ from tests.verification.mutants.planting import Edit, Mutant
 _REPLICA = "raftlock.replica.replica:Replica"
 _LEADING = "raftlock.replica.leader.leadership:Leadership"
 _DUE = "raftlock.replica.leader.due_commands:DueCommands"
-_RENEWALS = "raftlock.replica.leases.renewals:Renewals"
+_RENEWALS = "raftlock.replica.leader.renewals:Renewals"
 _LEASES = "raftlock.replica.leases.deadlines:Deadlines"
 _INHERITED = "raftlock.replica.leases.inherited:InheritedLeases"
 _TIMERS = "raftlock.replica.leases.timers:Timers"
@@ -516,14 +516,14 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a follower reports a forwarded request as not taken, though it may commit (R7)",
         edits=(
             Edit(
-                "raftlock.replica.admission.connections:Clients.leader_lost",
+                "raftlock.replica.clients.connections:Clients.leader_lost",
                 "Unknown(id=request_id)",
                 "overloaded(request_id)",
             ),
             Edit(
-                "raftlock.replica.admission.connections:Clients.leader_lost",
+                "raftlock.replica.clients.connections:Clients.leader_lost",
                 "    for origin in self._forwarding",
-                "    from raftlock.replica.admission.classify import overloaded\n"
+                "    from raftlock.replica.clients.frames import overloaded\n"
                 "    for origin in self._forwarding",
             ),
         ),

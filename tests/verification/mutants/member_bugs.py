@@ -2,7 +2,7 @@
 
 from tests.verification.mutants.planting import Edit, Mutant
 
-_MEMBERS = "raftlock.replica.leader.membership"
+_MEMBERS = "raftlock.replica.members.membership"
 _DIRECTED = "unit/replica/leader/test_replica_members.py::"
 
 BUGS: tuple[Mutant, ...] = (

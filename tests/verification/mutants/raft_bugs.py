@@ -220,12 +220,12 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a slow leader's disk queue grows with each timeout of a snapshot transfer",
         edits=(
             Edit(
-                "raftlock.replica.disk.completions:Completions.read",
+                "raftlock.replica.apply.completions:Completions.read",
                 "job.peer not in self._wanted",
                 "True",
             ),
             Edit(
-                "raftlock.replica.disk.completions:Completions._chunk_read",
+                "raftlock.replica.apply.completions:Completions._chunk_read",
                 "pop(peer)",
                 "pop(peer, job)",
             ),

@@ -2,7 +2,7 @@
 
 from tests.verification.mutants.planting import Edit, Mutant
 
-_VERSIONS = "raftlock.replica.leader.upgrade:MemberVersions"
+_VERSIONS = "raftlock.replica.members.versions:MemberVersions"
 _TABLE = "raftlock.locks.state_machine:LockTable"
 _SET_VERSION = "raftlock.locks.commands.cluster:set_version"
 

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from raftlock.locks import LockTable
-from raftlock.replica.tenants.quotas import QuotaRule, Quotas
+from raftlock.replica.access.quotas import QuotaRule, Quotas
 from raftlock.replica.tenants.usage import Usage
 from tests.verification.checks.invariants import Violation
 from tests.verification.sim.world.node import SimNode

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, LockTable, Versions
-from raftlock.replica.leader.upgrade import MemberVersions
+from raftlock.replica.members.versions import MemberVersions
 from raftlock_wire.membership import Membership
 from tests.verification.checks.invariants import Violation
 from tests.verification.sim.next_version import NEXT, WITH_NEXT, PassOver

@@ -9,9 +9,9 @@ import click
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, printable, warn
 from raftlock.cli.params import Text, UserPath, json_option
-from raftlock.replica.admission.authorization import Access, Rights, digest_of
-from raftlock.replica.admission.principals import EVERYBODY, Issuer, is_pattern, issuer_and_subject
-from raftlock.replica.tenants.quotas import UNLIMITED, QuotaRule
+from raftlock.replica.access.authorization import Access, Rights, digest_of
+from raftlock.replica.access.principals import EVERYBODY, Issuer, is_pattern, issuer_and_subject
+from raftlock.replica.access.quotas import UNLIMITED, QuotaRule
 from raftlock.server.config.access_fields import problem_of_name
 from raftlock.server.config.access_file import new_key, read_access
 from raftlock.server.config.schema import ConfigError

@@ -11,7 +11,7 @@ from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, PageAnswer, Query, RpcError
 from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
-from raftlock.replica.admission.classify import DISK_FULL
+from raftlock.replica.clients.frames import DISK_FULL
 from raftlock_wire.answers import NamedValues
 from raftlock_wire.requests import NodeStatus
 

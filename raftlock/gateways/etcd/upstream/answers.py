@@ -7,8 +7,8 @@ from msgspec.msgpack import Decoder
 
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.rpc import Code, RpcError
-from raftlock.replica.admission.classify import DISK_FULL, QUEUE_FULL
 from raftlock.replica.admission.table_checks import OLD_VERSION
+from raftlock.replica.clients.frames import DISK_FULL, QUEUE_FULL
 from raftlock_wire import quotas
 from raftlock_wire import requests as r
 from raftlock_wire.answers import (

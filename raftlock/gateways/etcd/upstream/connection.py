@@ -16,7 +16,7 @@ from raftlock.gateways.etcd.upstream.answers import (
     decode_rejection,
 )
 from raftlock.gateways.etcd.upstream.view import ClusterView
-from raftlock.replica.admission.classify import overloaded
+from raftlock.replica.clients.frames import overloaded
 from raftlock.transport.frames import FramedProtocol, frame
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, NamedValues, NoQuorum, Unknown, Welcome

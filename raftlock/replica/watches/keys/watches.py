@@ -12,12 +12,12 @@ from collections.abc import Iterable, Sequence
 from itertools import chain, islice
 
 from raftlock.locks.keys.space import KeySpace
-from raftlock.replica.admission.authorization import may_use_keys
-from raftlock.replica.admission.classify import bad_request
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.connections import Clients
-from raftlock.replica.admission.outbox import Outbox
-from raftlock.replica.apply import Applier
+from raftlock.replica.access.authorization import may_use_keys
+from raftlock.replica.apply.applier import Applier
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients
+from raftlock.replica.clients.frames import bad_request
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.watches.cut_off import WHY_CUT_OFF, CutOff
 from raftlock.replica.watches.keys.idle import IdleWatchers
 from raftlock.replica.watches.keys.watcher import EVENT_OVERHEAD_SIZE, Compacted, KeyWatcher

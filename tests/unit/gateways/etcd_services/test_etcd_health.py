@@ -1,7 +1,7 @@
 """The health probes of a node that is in trouble. tests/etcd compares those of a healthy one with etcd's."""
 
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-from raftlock.replica.admission.classify import DISK_FULL
+from raftlock.replica.clients.frames import DISK_FULL
 from tests.unit.gateways.etcd_services.rig import CALL, simulated
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import RpcError, Unary
 from raftlock.gateways.etcd.services import watches
-from raftlock.replica.admission.classify import DISK_FULL
+from raftlock.replica.clients.frames import DISK_FULL
 from raftlock_wire.messages import Op
 from tests.unit.gateways.etcd_services.rig import CALL, Client, simulated
 

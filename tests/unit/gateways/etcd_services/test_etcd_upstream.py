@@ -7,7 +7,7 @@ from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Peer
 from raftlock.gateways.etcd.upstream import pool
 from raftlock.gateways.etcd.upstream.client import REQUEST_TIMEOUT_S
-from raftlock.replica.admission.authorization import Access, Rule, digest_of
+from raftlock.replica.access.authorization import Access, Rule, digest_of
 from raftlock_wire import limits
 from tests.unit.gateways.etcd_services.rig import (
     CALL,

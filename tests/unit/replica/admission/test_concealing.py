@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.replica.admission import connection as connection_module
+from raftlock.replica.clients import connection as connection_module
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.replica.admission.test_access import KEYS, Guarded, written

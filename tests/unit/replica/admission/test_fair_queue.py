@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock.replica.clients.fair_queue import FairQueue
 from tests.properties import examples
 
 SHARE = 10

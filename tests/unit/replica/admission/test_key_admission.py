@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.msgpack import encode
 
-from raftlock.replica.admission import outbox
-from raftlock.replica.admission.authorization import Rights, denied
-from raftlock.replica.admission.classify import QUEUE_FULL, classify
+from raftlock.replica.access.authorization import Rights, denied
+from raftlock.replica.clients import outbox
+from raftlock.replica.clients.frames import QUEUE_FULL, classify
 from raftlock.replica.replica import Replica
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack

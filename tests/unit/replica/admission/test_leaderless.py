@@ -1,8 +1,8 @@
 """What waits for the next leader: its order, and what it costs to forget it."""
 
-from raftlock.replica.admission.classify import ClassifiedFrame
-from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.leaderless import PendingForLeader
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import ClassifiedFrame
 from raftlock_wire.ids import NO_NODE
 from tests.unit.instructions import counted
 

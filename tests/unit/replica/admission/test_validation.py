@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftlock.replica.audit.query_jobs import RecordsRunner
+from raftlock.replica.jobs.queries import RecordsRunner
 from raftlock_wire import limits
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import array_header, pack, unpack

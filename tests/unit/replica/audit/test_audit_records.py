@@ -10,7 +10,7 @@ import pytest
 from raftlock.audit import AuditDamaged
 from raftlock.gateways.http.endpoints import audit as http
 from raftlock.gateways.http.problems import Problem
-from raftlock.replica.audit.query_jobs import RecordsJob, RecordsRead, RecordsRunner
+from raftlock.replica.jobs.queries import RecordsJob, RecordsRead, RecordsRunner
 from raftlock.server.audit.threads import PAGE_S, REST, SLICE_S, paced
 from raftlock_wire import limits
 from raftlock_wire.checks import check_request

@@ -2,8 +2,8 @@
 
 from raftlock.audit import DROPPED, Finished, RetentionResult
 from raftlock.locks import Applied
-from raftlock.replica.audit.jobs import AtLimitJob, RecordJob, ShippedJob
 from raftlock.replica.audit.recorder import SHOW_AFTER_US, AuditRecorder
+from raftlock.replica.jobs.audit import AtLimitJob, RecordJob, ShippedJob
 from raftlock_wire.answers import Answer
 from tests.unit.audit.kit import records
 from tests.unit.replica.kit import make_replica

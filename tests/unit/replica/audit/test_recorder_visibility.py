@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from raftlock.audit import CutRule
 from raftlock.locks import Applied
-from raftlock.replica.audit.jobs import RecordJob, ShowJob
 from raftlock.replica.audit.recorder import SHOW_AFTER_US, AuditRecorder
+from raftlock.replica.jobs.audit import RecordJob, ShowJob
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from raftlock.replica import peer_messages
-from raftlock.replica.audit.refusal_counts import EVERY_US, OTHERS
+from raftlock.replica.admission.refusal_counts import EVERY_US, OTHERS
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame

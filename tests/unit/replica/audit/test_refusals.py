@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from raftlock.replica import handshake
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.connections import Clients, refused_hello
-from raftlock.replica.admission.decode import decode_frame
-from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients, refused_hello
+from raftlock.replica.clients.decode import decode_frame
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.telemetry.metrics import CLIENT_REASONS, PEER_REASONS
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId

@@ -7,15 +7,15 @@ import pytest
 
 from raftlock.raft import PeerView
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.disk.jobs import (
+from raftlock.replica.disk.snapshot_policy import Snapshots
+from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import (
     AUDIT_CHUNK,
     InstallJob,
     SaveSnapshotJob,
     load_chunks,
     load_snapshot,
 )
-from raftlock.replica.disk.snapshot_policy import Snapshots
-from raftlock.replica.effects import Effects
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, NodeId

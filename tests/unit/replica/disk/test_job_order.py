@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from raftlock.raft.ready import SnapshotWanted
 from raftlock.replica import peer_messages
-from raftlock.replica.disk.jobs import (
+from raftlock.replica.jobs.disk import (
     InstallJob,
     Job,
     NoteCommitJob,

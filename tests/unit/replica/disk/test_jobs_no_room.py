@@ -4,7 +4,7 @@ import errno
 
 import pytest
 
-from raftlock.replica.disk.jobs import JobRunner, SaveSnapshotJob, StoreChunkJob
+from raftlock.replica.jobs.disk import JobRunner, SaveSnapshotJob, StoreChunkJob
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, Term
 from tests.unit.storage.kit import run_on, sim_disk

@@ -2,9 +2,9 @@
 
 import pytest
 
-from raftlock.replica.disk.jobs import JobRunner, PrepareJob, WriteJob
 from raftlock.replica.disk.log_writer import ROOM_EVERY_US, SEAL_AFTER_US, SLICE_EVERY_US, LogWriter
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import JobRunner, PrepareJob, WriteJob
 from raftlock.storage import Store, StoreConfig
 from raftlock.storage.disk import Disk
 from raftlock.storage.wal import SLICE_SIZE, SPARE

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.connections import Clients
-from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.read_index import Read, Reads, Renewal
 from raftlock.replica.peer_messages import FORWARD_RESULT, decode

@@ -8,7 +8,6 @@ from raftlock.locks import LockTable
 from raftlock.locks.snapshot.chunks import STEP_WORK
 from raftlock.raft import PeerView
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.disk.jobs import SaveSnapshotJob
 from raftlock.replica.disk.snapshot_policy import (
     AWAY_US,
     CALM_US,
@@ -18,6 +17,7 @@ from raftlock.replica.disk.snapshot_policy import (
     log_size_due,
 )
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import SaveSnapshotJob
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.locks.kit import Log

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.replica import peer_messages
-from raftlock.replica.audit.copies import DOWN_AFTER_US, Needs
+from raftlock.replica.members.audit_copies import DOWN_AFTER_US, Needs
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import Nodes
 from tests.unit.replica.leader.test_replica_members import remove

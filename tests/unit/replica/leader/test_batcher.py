@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftlock.locks import LockTable
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.leader.batcher import (
     BATCH_COMMANDS_MAX,
     BATCH_SIZE_MAX,

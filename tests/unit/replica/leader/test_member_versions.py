@@ -1,7 +1,7 @@
 """When a leader raises the version of the state machine: when every member has said that it knows it."""
 
 from raftlock.locks import VERSIONS
-from raftlock.replica.leader.upgrade import MemberVersions
+from raftlock.replica.members.versions import MemberVersions
 from raftlock_wire.ids import NodeId
 from tests.unit.replica.kit import Nodes, versions_of
 from tests.verification.sim.next_version import NEXT, WITH_NEXT

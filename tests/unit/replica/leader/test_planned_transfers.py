@@ -3,8 +3,8 @@
 import pytest
 
 from raftlock.replica import peer_messages
-from raftlock.replica.leader import successors
-from raftlock.replica.leader.transfers import CHOICE_LASTS_US
+from raftlock.replica.members import successors
+from raftlock.replica.members.transfers import CHOICE_LASTS_US
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op

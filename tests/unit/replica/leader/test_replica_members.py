@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from raftlock.raft import PeerView
-from raftlock.replica.leader.membership import Refusal, Seen, planned
+from raftlock.replica.members.membership import Refusal, Seen, planned
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
 from raftlock_wire.ids import Index, NodeId

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.locks import SIZE_SINCE
-from raftlock.replica.leader.table_limit import TableLimit
+from raftlock.replica.members.table_limit import TableLimit
 from raftlock_wire.messages import Op
 from tests.unit.locks.kit import Log
 

@@ -7,7 +7,7 @@ from itertools import islice
 import pytest
 
 from raftlock.locks import OwnLease, Terms
-from raftlock.replica import deferred_free
+from raftlock.replica.apply import deferred_free
 from raftlock.replica.leases import renewal_groups as module
 from raftlock.replica.leases.renewal_groups import KnownRequest, LockTimers, RenewalGroup
 from raftlock.replica.leases.timers import TICK_US

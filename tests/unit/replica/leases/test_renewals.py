@@ -8,7 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftlock.locks.queries import own_leases
-from raftlock.replica.leases import renewals as renewing
+from raftlock.replica.leader import renewals as renewing
 from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock_wire import limits
 from raftlock_wire.messages import Op

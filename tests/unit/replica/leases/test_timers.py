@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.replica import deferred_free
-from raftlock.replica.deferred_free import DeferredFree
+from raftlock.replica.apply import deferred_free
+from raftlock.replica.apply.deferred_free import DeferredFree
 from raftlock.replica.leases import timers as module
 from raftlock.replica.leases.timers import NEVER_US, TICK_US, Timers
 

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from raftlock.replica.admission import budget
-from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock.replica.clients.fair_queue import FairQueue
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Op

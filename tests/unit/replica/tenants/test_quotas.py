@@ -6,8 +6,8 @@ from collections import Counter
 
 import pytest
 
+from raftlock.replica.access.quotas import Quota
 from raftlock.replica.tenants import usage
-from raftlock.replica.tenants.quotas import Quota
 from raftlock.server.config.access_file import access_of
 from raftlock.server.config.schema import ConfigError
 from raftlock_wire import quotas

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.replica import peer_messages
-from raftlock.replica.apply import GATHER_FROM
+from raftlock.replica.apply.applier import GATHER_FROM
 from raftlock.replica.watches.keys import idle, prompt_commits, watcher
 from raftlock.replica.watches.watches import EVENT_WORK, TURN_WORK_MAX
 from raftlock_wire import limits

@@ -10,7 +10,7 @@ from raftlock.audit.segments.format import encode_block
 from raftlock.audit.segments.fragments import FRAGMENTS_MAX, fragments
 from raftlock.audit.segments.reader import Directory, Follower
 from raftlock.audit.segments.verify import verify
-from raftlock.replica.audit.jobs import AuditRunner
+from raftlock.replica.jobs.audit import AuditRunner
 from raftlock.server.audit import backfill
 from raftlock.server.audit.backfill import Backfiller, BackfillView
 from raftlock.storage import OsDisk

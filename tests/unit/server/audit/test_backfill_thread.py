@@ -13,9 +13,9 @@ from raftlock.audit.segments.backfill import Part, read_block, read_part
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.retention import FETCHED, AuditUsage
 from raftlock.audit.segments.verify import verify
-from raftlock.replica.audit.jobs import AuditRunner
-from raftlock.replica.audit.query_jobs import PartJob, RecordsRunner
 from raftlock.replica.handshake import AuditAsk, AuditBlockAsk, Callee, judge_ask
+from raftlock.replica.jobs.audit import AuditRunner
+from raftlock.replica.jobs.queries import PartJob, RecordsRunner
 from raftlock.server.audit import backfill as gaps
 from raftlock.server.audit import backfill_thread
 from raftlock.server.audit.backfill import Backfiller, BackfillView

@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity import download
 from tests.issuer import AUDIENCE, ISSUER, served
 from tests.pem import Signer, ca_without_key_usage

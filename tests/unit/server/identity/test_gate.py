@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from raftlock.client.core.core import ClientSession
-from raftlock.replica.admission.authorization import Access, digest_of
-from raftlock.replica.admission.principals import Issuer
+from raftlock.replica.access.authorization import Access, digest_of
+from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity import gate
 from raftlock.server.identity.key_ring import FILE_EVERY_S
 from raftlock.server.identity.verifier import Verified

@@ -10,9 +10,9 @@ from typing import Any, Protocol
 from raftlock.audit import CutRule
 from raftlock.locks import VERSIONS, UnknownVersion, Versions
 from raftlock.raft import Role
-from raftlock.replica.audit.jobs import AuditJob, AuditRunner
-from raftlock.replica.disk.jobs import InstallJob, Job, JobRunner, ReadChunkJob, WriteJob
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.audit import AuditJob, AuditRunner
+from raftlock.replica.jobs.disk import InstallJob, Job, JobRunner, ReadChunkJob, WriteJob
 from raftlock.replica.leases.clock import STALL_US
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig

@@ -2,9 +2,9 @@
 
 import itertools
 
-from raftlock.replica.admission.classify import overloaded
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import overloaded
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.effects import Effects, IdentifyJob
 from raftlock.replica.handshake import BootstrapTell
 from raftlock.telemetry.counters import Counters

@@ -8,7 +8,7 @@ from raftlock.raft import Raft
 from raftlock.replica import peer_messages
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects, PeerFrame
-from raftlock.replica.leader.upgrade import MemberVersions
+from raftlock.replica.members.versions import MemberVersions
 from raftlock_wire.ids import NodeId
 
 

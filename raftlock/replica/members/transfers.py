@@ -10,13 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftlock.raft import Raft, Role
-from raftlock.replica.admission.connections import Clients
+from raftlock.replica.clients.connections import Clients
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
-from raftlock.replica.leader import successors
 from raftlock.replica.leader.leadership import Leadership
-from raftlock.replica.leader.transfer_states import TransferStates
 from raftlock.replica.leases.clock import LeaseClock
+from raftlock.replica.members import successors
+from raftlock.replica.members.transfer_states import TransferStates
 from raftlock.replica.peer_messages import TransferState
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import LEADER_PREFERENCES, NODE_ID_MAX

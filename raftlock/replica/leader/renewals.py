@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from raftlock.locks import Grant, LockTable, OwnLease, RenewalClass, Terms
 from raftlock.locks.queries import own_leases, renewal_answer, renewal_class
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.fair_queue import FairQueue
 from raftlock.replica.leader.batcher import Batcher
 from raftlock.replica.leader.read_index import GroupRenewal, Reads, Renewal, RenewItem
 from raftlock.replica.leases.deadlines import Deadlines

@@ -7,15 +7,15 @@ from msgspec.structs import asdict, replace
 
 from raftlock.locks import LockTable
 from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft, Role
-from raftlock.replica.admission.classify import overloaded
-from raftlock.replica.audit.copies import AuditCopies
-from raftlock.replica.confirmation import Confirmation
+from raftlock.replica.clients.frames import overloaded
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.read_index import Read
-from raftlock.replica.leader.successors import Refusal, objection
-from raftlock.replica.leader.transfers import Transfers
+from raftlock.replica.members.audit_copies import AuditCopies
+from raftlock.replica.members.confirmation import Confirmation
+from raftlock.replica.members.successors import Refusal, objection
+from raftlock.replica.members.transfers import Transfers
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,

@@ -3,9 +3,12 @@
 from typing import Any
 
 from raftlock.raft import Raft
-from raftlock.replica.apply import Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.disk.jobs import (
+from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.disk.snapshot_policy import Snapshots
+from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.disk import (
     CompactJob,
     InstallJob,
     Job,
@@ -16,9 +19,6 @@ from raftlock.replica.disk.jobs import (
     StoreChunkJob,
     WriteJob,
 )
-from raftlock.replica.disk.log_writer import LogWriter
-from raftlock.replica.disk.snapshot_policy import Snapshots
-from raftlock.replica.effects import Effects
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import NodeId
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from raftlock.locks.operations import OPERATIONS, Permission
-from raftlock.replica.admission.authorization import Rights, names_only
+from raftlock.replica.access.authorization import Rights, names_only
 from raftlock_wire.answers import (
     Answer,
     Deadlocked,

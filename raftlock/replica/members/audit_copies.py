@@ -10,7 +10,7 @@ from raftlock.raft import PeerView, Raft
 from raftlock.replica import peer_messages
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.effects import Effects, PeerFrame
-from raftlock.replica.leader.upgrade import MemberVersions
+from raftlock.replica.members.versions import MemberVersions
 from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.leadership import Leadership

@@ -5,8 +5,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks.operations import OPERATIONS, Permission
-from raftlock.replica.admission.principals import EVERYBODY, Issuer, WhoIndex, own_prefixes
-from raftlock.replica.tenants.quotas import Quotas
+from raftlock.replica.access.principals import EVERYBODY, Issuer, WhoIndex, own_prefixes
+from raftlock.replica.access.quotas import Quotas
 from raftlock_wire.answers import Answer, Forbidden
 from raftlock_wire.keys import NO_END, Delete, Put, parts_of
 from raftlock_wire.messages import ListBy

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from raftlock.replica.admission.principals import WhoIndex
+from raftlock.replica.access.principals import WhoIndex
 
 
 class Quota(NamedTuple):

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.admission.decode import Message
-from raftlock.replica.admission.key_writes import classify_write
+from raftlock.replica.clients.decode import Message
+from raftlock.replica.clients.key_writes import classify_write
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.codec import array_body_offset, array_header, split_array
 from raftlock_wire.limits import LIST_PAGE_MAX

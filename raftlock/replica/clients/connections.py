@@ -5,13 +5,13 @@ from collections.abc import Sequence
 from msgspec.structs import asdict
 
 from raftlock.locks import Placement
-from raftlock.replica.admission.authorization import Access, Rights, digest_of
-from raftlock.replica.admission.classify import bad_request
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.decode import Malformed, Message
-from raftlock.replica.admission.outbox import Outbox
-from raftlock.replica.admission.principals import TokenVerdict
-from raftlock.replica.admission.relay import Array, relay
+from raftlock.replica.access.authorization import Access, Rights, digest_of
+from raftlock.replica.access.principals import TokenVerdict
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.decode import Malformed, Message
+from raftlock.replica.clients.frames import bad_request
+from raftlock.replica.clients.outbox import Outbox
+from raftlock.replica.clients.relay import Array, relay
 from raftlock.replica.shards import client_map
 from raftlock_wire import limits
 from raftlock_wire.answers import (

@@ -5,14 +5,14 @@ from collections.abc import Sequence
 
 from raftlock.locks import LockTable
 from raftlock.locks.state_machine import Group
+from raftlock.replica.apply.deferred_free import DeferredFree
 from raftlock.replica.audit.recorder import AuditRecorder
-from raftlock.replica.deferred_free import DeferredFree
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.leadership import Leadership
-from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
+from raftlock.replica.members.membership import Members
 from raftlock.replica.watches.journal import Journal
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import Entry, EntryKind

@@ -7,8 +7,8 @@ send ones that this build does not know. This is the only module that interprets
 from collections.abc import Sequence
 from typing import Any
 
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.outbox import Outbox, screen
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.outbox import Outbox, screen
 from raftlock_wire.answers import (
     Answer,
     Deadlocked,

@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from raftlock.replica.admission.concealing import conceal, conceal_cycle, conceal_event
-from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.access.concealing import conceal, conceal_cycle, conceal_event
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.peer_messages import encode_forward_result
 from raftlock_wire.answers import Answer, Deadlocked, SessionEndedEvent, SessionOpened, Unknown

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS
-from raftlock.replica.admission.authorization import Rights
-from raftlock.replica.admission.principals import TokenVerdict
+from raftlock.replica.access.authorization import Rights
+from raftlock.replica.access.principals import TokenVerdict
 from raftlock.replica.tenants.tenants import Tenant
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, QuotaExceeded

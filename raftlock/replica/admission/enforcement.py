@@ -9,11 +9,11 @@ from functools import partial
 
 from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.admission.connection import ClientConnection
-from raftlock.replica.admission.key_writes import weigh
-from raftlock.replica.apply import Applier
+from raftlock.replica.access.quotas import UNLIMITED, Quotas
+from raftlock.replica.apply.applier import Applier
+from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.key_writes import weigh
 from raftlock.replica.tenants.allowance import Allowance, Demand
-from raftlock.replica.tenants.quotas import UNLIMITED, Quotas
 from raftlock.replica.tenants.usage import Usage
 from raftlock_wire import requests as r
 from raftlock_wire.answers import Answer, QuotaExceeded, RateLimited

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftlock.raft import PeerView, Raft
 from raftlock.raft.election import LATE_ENTRIES
-from raftlock.replica.leader.transfer_states import TransferStates
+from raftlock.replica.members.transfer_states import TransferStates
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 

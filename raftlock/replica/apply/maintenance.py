@@ -8,7 +8,7 @@ first, and peers and reads are served in between.
 from collections import deque
 from collections.abc import Callable
 
-from raftlock.replica.apply import Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.leadership import Leadership

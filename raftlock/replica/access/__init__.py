@@ -1,0 +1,1 @@
+"""Who a client is, and what the access file lets it do."""

@@ -1,0 +1,1 @@
+"""Committed entries: applying them, and the upkeep of the table."""

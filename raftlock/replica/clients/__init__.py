@@ -1,0 +1,1 @@
+"""Client connections: their frames, their state, and what is sent to them."""

@@ -1,0 +1,1 @@
+"""The members of the cluster: changes, versions, and leadership transfers."""
