@@ -2,7 +2,7 @@
 
 import copy
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from raftlock.raft import election, replication, rollback, snapshots, transfer
 from raftlock.raft.messages import (
@@ -33,6 +33,10 @@ the cluster could never hold another election.
 _OF_A_LEADER = (AppendEntries, InstallSnapshot, LogLost)
 
 
+def _ignore() -> None:
+    """Stand in for `Raft.wake` where the caller polls."""
+
+
 class NotLeader(Exception):
     """This node is not the leader, has not begun its term, or is transferring leadership."""
 
@@ -42,7 +46,7 @@ class MembershipBusy(Exception):
 
 
 class Raft:
-    """One member's Raft. Each turn, call `step` for every message, then `tick`, then `ready`."""
+    """One member's Raft. Give it input, then call `tick` and `ready` if it woke the caller."""
 
     def __init__(
         self,
@@ -73,6 +77,8 @@ class Raft:
         self._now_us = now_us
         self.contradicted_by = NO_NODE
         """The last member whose message violated the protocol. The caller resets it."""
+        self.wake: Callable[[], None] = _ignore
+        """Called when an input or a proposal has left work for `tick` and `ready`."""
 
     # Input
 
@@ -83,6 +89,8 @@ class Raft:
         if self._contradicts(sender, message):
             self.contradicted_by = sender
             return
+        if not self.is_redundant(sender, message):
+            self.wake()
         match message:
             case AppendEntries():
                 if self._follow(message.term, sender, now_us):
@@ -111,11 +119,10 @@ class Raft:
                 if message.term == state.current_term:
                     rollback.on_log_lost(state, sender, message)
 
-    def is_echo(self, sender: NodeId, message: Message) -> bool:
-        """Return whether a message can neither commit anything nor let this leader send more.
+    def is_redundant(self, sender: NodeId, message: Message) -> bool:
+        """Return whether a message can neither commit, confirm a round, nor let this leader send more.
 
-        Heartbeat responses and late acknowledgements of committed entries can wait for the next
-        turn.
+        Such are most responses to heartbeats, and late acknowledgements of committed entries.
         """
         state = self._state
         progress = state.progress.get(sender)
@@ -125,6 +132,7 @@ class Raft:
             and message.success
             and message.term == state.current_term
             and message.match_index <= state.commit_index
+            and message.round <= state.round_confirmed
             and progress.next_index > state.log.last_index
             and state.transfer_to == NO_NODE
         )
@@ -174,10 +182,12 @@ class Raft:
         """Handle a closed or reset connection with a member."""
         self._now_us = now_us
         election.on_link_lost(self._state, peer, now_us)
+        self.wake()
 
     def link_made(self, now_us: int) -> None:
         """Handle a new connection with a member, in either direction."""
         election.on_link_made(self._state, now_us)
+        self.wake()
 
     def applied(self, index: Index) -> None:
         """Record the applied index, which guides the choice of leader and log compression."""
@@ -196,7 +206,8 @@ class Raft:
         self._now_us = now_us
         state = self._state
         was_due = now_us >= self.next_deadline_us
-        election.tick(state, now_us)
+        if was_due:
+            election.tick(state, now_us)
         if state.memberships and replication.left_cluster(state):
             transfer.leave(state, now_us)
         if state.deferred_campaign and self.own_term_committed:
@@ -228,6 +239,7 @@ class Raft:
         state = self._state
         index = Index(state.log.last_index + 1)
         state.append(Entry(index, state.current_term, kind, stamp_us, wall_us, data))
+        self.wake()
         return index
 
     def start_round(self) -> int:
@@ -236,11 +248,13 @@ class Raft:
         check(state.role is Role.LEADER, "only a leader asks for a quorum")
         state.round += 1
         state.round_wanted = True
+        self.wake()
         return state.round
 
     def transfer(self, target: NodeId, now_us: int) -> None:
         """Transfer leadership to `target`. Proposals are refused until it succeeds or times out."""
         transfer.begin(self._state, target, now_us)
+        self.wake()
 
     def transfer_target(self) -> NodeId:
         """Return the best successor, or NO_NODE."""
@@ -276,8 +290,12 @@ class Raft:
 
     def durable(self, write_number: int) -> None:
         """Record that all writes up to this number are durable."""
-        self._state.note_durable(write_number)
-        replication.advance_commit(self._state)
+        state = self._state
+        state.note_durable(write_number)
+        if state.role is Role.LEADER:
+            replication.advance_commit(state)
+            if state.commit_index != state.handed_index:
+                self.wake()
 
     def compact(self, meta: SnapshotMeta) -> None:
         """Drop the log that a durable local snapshot covers."""
@@ -288,26 +306,32 @@ class Raft:
     ) -> None:
         """Send a snapshot chunk that a Ready asked for."""
         snapshots.send_chunk(self._state, peer, meta, offset, data, done=done)
+        self.wake()
 
     def snapshot_unavailable(self, peer: NodeId) -> None:
         """Restart a peer's snapshot, because its file has been replaced."""
         snapshots.restart(self._state, peer)
+        self.wake()
 
     def chunk_stored(self) -> None:
         """Record that the received snapshot chunk is stored."""
         snapshots.chunk_stored(self._state)
+        self.wake()
 
     def snapshot_installed(self, meta: SnapshotMeta) -> None:
         """Record that a received snapshot is durable and loaded."""
         snapshots.installed(self._state, meta)
+        self.wake()
 
     def chunk_not_stored(self) -> None:
         """Record that a chunk did not fit on disk. The leader restarts after an election timeout."""
         snapshots.chunk_not_stored(self._state)
+        self.wake()
 
     def snapshot_rejected(self, meta: SnapshotMeta) -> None:
         """Record that the received snapshot failed verification."""
         snapshots.rejected(self._state, meta)
+        self.wake()
 
     # Output
 
@@ -317,11 +341,14 @@ class Raft:
         if state.log.dropped:
             state.log.free()
         if state.role is Role.LEADER and state.term_begun:
-            # A sole voter commits through its own disk, without any message to trigger it.
-            replication.advance_commit(state)
+            if state.memberships:
+                # A smaller quorum may have the entries already.
+                replication.advance_commit(state)
             replication.replicate(state, self._now_us)
             snapshots.want_chunks(state, self._now_us)
         ready = Ready(
+            term=state.current_term,
+            leader_id=state.leader_id,
             write=state.take_write(),
             messages=state.messages,
             committed=replication.take_committed(state),
@@ -336,23 +363,6 @@ class Raft:
         state.snapshot_chunks = []
         state.elected = state.stepped_down = False
         return ready
-
-    @property
-    def has_ready(self) -> bool:
-        """Whether there is work for `ready`, provided that no message came and no timer was due.
-
-        This lets an idle turn skip the cost of building a Ready.
-        """
-        state = self._state
-        return (
-            state.unsaved_from is not None
-            or state.handed_index != state.commit_index
-            or state.round_wanted
-            or state.hard_state_unsaved
-            or state.elected
-            or state.stepped_down
-            or bool(state.messages)
-        )
 
     @property
     def next_deadline_us(self) -> int:
@@ -383,6 +393,11 @@ class Raft:
     def commit_index(self) -> Index:
         """The highest index known to be committed."""
         return self._state.commit_index
+
+    @property
+    def durable_index(self) -> Index:
+        """The highest index that is on this node's disk."""
+        return self._state.durable_index
 
     @property
     def durable_commit_index(self) -> Index:

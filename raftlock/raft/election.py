@@ -69,12 +69,6 @@ def takes_long_to_apply(state: RaftState, last: Index) -> bool:
 def has_quorum_contact(state: RaftState, now_us: int) -> bool:
     """Return whether a quorum, including this node, was heard within an election timeout."""
     since = now_us - state.patience * state.config.election_min_us
-    for peer in state.progress.values():
-        if peer.heard_us < since:
-            break
-    else:
-        # Fast path: every peer was heard.
-        return True
     heard = int(state.is_voter)
     for voter in state.voters:
         progress = state.progress.get(voter)

@@ -157,7 +157,7 @@ class Log:
     def compress_before(self, applied_index: int) -> None:
         """Compress full blocks of the entries before `applied_index`, a bounded number per call."""
         recent, left = self._recent, COMPRESS_SLICE
-        while left and self._open_count < self._position(applied_index):
+        for _ in range(self._position(applied_index) - self._open_count):
             entry = recent[self._open_count]
             self._open_count += 1
             self._open_size += entry_size(entry)
@@ -166,6 +166,8 @@ class Log:
                 del recent[: self._open_count]
                 self._open_count = self._open_size = 0
                 left -= 1
+                if not left:
+                    return
 
     def compact(self, meta: SnapshotMeta, keep_from: int) -> None:
         """Drop the entries before `keep_from`, but none after the snapshot's index."""

@@ -1,12 +1,13 @@
 """The output of the Raft core, and the order in which its parts must be carried out."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from raftlock.raft.messages import Message
 from raftlock_wire.entry import Entry, SnapshotMeta, Write
-from raftlock_wire.ids import NodeId
+from raftlock_wire.ids import NO_NODE, NodeId, Term
 
 
 class Outgoing(NamedTuple):
@@ -36,10 +37,12 @@ class SnapshotChunk(NamedTuple):
     done: bool
 
 
-@dataclass(slots=True)
-class Ready:
+class Ready(Struct):
     """The work since the last Ready. Each field states what must happen before it."""
 
+    term: Term = Term(0)
+    leader_id: NodeId = NO_NODE
+    """The leader of that term, if it is known."""
     write: Write | None = None
     """To persist. Writes must reach the disk in order, and be reported with `durable`."""
     messages: list[Outgoing] = field(default_factory=list)

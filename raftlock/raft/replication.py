@@ -302,7 +302,8 @@ def stale_append(state: RaftState, sender: NodeId) -> None:
 
 def take_committed(state: RaftState) -> list[Entry]:
     """Return the committed entries that have not been handed out to be applied."""
-    if state.incoming is not None and state.incoming.installing:
+    is_installing = state.incoming is not None and state.incoming.installing
+    if is_installing or state.handed_index == state.commit_index:
         return []
     entries = state.log.between(Index(state.handed_index + 1), state.commit_index)
     state.handed_index = state.commit_index

@@ -145,6 +145,7 @@ def installed(state: RaftState, meta: SnapshotMeta) -> None:
         log.reset(meta)
         state.base_membership = decode_membership(meta.membership)
         state.memberships = []
+        state.update_membership()
         state.placed.clear()
         state.unsaved_from = None
         state.durable_index = meta.index

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Protocol
 
+from msgspec import Struct
+
 from raftlock.raft.log import Log
 from raftlock.raft.messages import Message, RequestVote
 from raftlock.raft.ready import Outgoing, SnapshotChunk, SnapshotWanted
@@ -120,8 +122,7 @@ class Incoming:
         return self.heard[1] if self.heard[0] == term else 0
 
 
-@dataclass(slots=True)
-class PlacedBy:
+class PendingWrite(Struct, gc=False):
     """A write that is not yet durable, and the entries that it contains."""
 
     number: int
@@ -151,8 +152,10 @@ class RaftState:
         self.log = Log(snapshot, entries)
         self.snapshot = snapshot
         self.base_membership = membership
-        self._voters_of = membership
-        self._voters = membership.voters
+        self.membership = membership
+        """The membership in force: the last one in the log, committed or not (thesis 4.1)."""
+        self.voters = membership.voters
+        """The members that count towards a quorum."""
         self.memberships: list[tuple[Index, Membership]] = []
         for entry in self.log.all_entries():
             self.note_membership(entry)
@@ -202,15 +205,15 @@ class RaftState:
         self.hard_state_unsaved = False
         self.hard_state_number = 0
         """The number of the last write that contains the term and vote."""
-        self.placed: deque[PlacedBy] = deque()
+        self.placed: deque[PendingWrite] = deque()
         self.reset_election_timer(now_us)
 
     # Membership
 
-    @property
-    def membership(self) -> Membership:
-        """The membership in force: the last one in the log, committed or not (thesis 4.1)."""
-        return self.memberships[-1][1] if self.memberships else self.base_membership
+    def update_membership(self) -> None:
+        """Put the last membership in force. Call it after a change of `memberships`."""
+        self.membership = self.memberships[-1][1] if self.memberships else self.base_membership
+        self.voters = self.membership.voters
 
     @property
     def committed_membership(self) -> Membership:
@@ -224,14 +227,7 @@ class RaftState:
         """Put a membership in force when its entry is appended."""
         if entry.kind is EntryKind.MEMBERSHIP:
             self.memberships.append((entry.index, decode_membership(entry.data)))
-
-    @property
-    def voters(self) -> frozenset[NodeId]:
-        """The members that count towards a quorum."""
-        members = self.membership
-        if members is not self._voters_of:
-            self._voters_of, self._voters = members, members.voters
-        return self._voters
+            self.update_membership()
 
     @property
     def is_voter(self) -> bool:
@@ -291,7 +287,9 @@ class RaftState:
         entries: tuple[Entry, ...] = ()
         if self.unsaved_from is not None:
             entries = tuple(self.log.between(self.unsaved_from, self.log.last_index))
-            self.placed.append(PlacedBy(self.write_number, self.unsaved_from, self.log.last_index))
+            self.placed.append(
+                PendingWrite(self.write_number, self.unsaved_from, self.log.last_index)
+            )
         hard_state = None
         if self.hard_state_unsaved:
             hard_state = HardState(self.current_term, self.voted_for)
@@ -346,6 +344,7 @@ class RaftState:
         )
         while self.memberships and self.memberships[-1][0] >= from_index:
             self.memberships.pop()
+            self.update_membership()
 
     def commit_to(self, index: Index) -> None:
         """Advance the commit index, which never decreases."""

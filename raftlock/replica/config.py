@@ -40,8 +40,5 @@ class ReplicaConfig:
     leader_preference: str = "neutral"
     trace: bool = False
     """Whether to log every request frame at debug level."""
-    tick_us: int = 5_000
-    """The interval between ticks, the turns that check deadlines and do background work.
-
-    With 0, every turn is a tick.
-    """
+    check_every_us: int = 5_000
+    """How often a busy leader looks for new deadlines. With 0, it does in every turn."""

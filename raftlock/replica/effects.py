@@ -1,7 +1,8 @@
 """The output of a turn, as data that the server or the simulator carries out."""
 
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from raftlock.replica.jobs.audit import AuditJob
 from raftlock.replica.jobs.disk import Job
@@ -39,8 +40,7 @@ class Notice(NamedTuple):
     fields: dict[str, int | str]
 
 
-@dataclass(slots=True)
-class Effects:
+class Effects(Struct):
     """Everything that a turn produced. Order matters within each list, but not between lists."""
 
     client_frames: list[ClientFrame] = field(default_factory=list)

@@ -4,34 +4,16 @@ A leader checks every request here before it is logged or answered. The check ne
 because a shard's number and count never change.
 """
 
-from collections.abc import Sequence
+from typing import Any
 
 from raftlock.locks import LockTable, Placement
+from raftlock.locks.operations import OPERATIONS, Scope
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
-from raftlock_wire.requests import (
-    Acquire,
-    AcquireClaims,
-    Attach,
-    Describe,
-    Get,
-    KeyRequest,
-    LeaseRequest,
-    List,
-    OpenSession,
-    ReadBackup,
-    Renew,
-    Request,
-    ShortenRecoveryWait,
-    Watch,
-)
+from raftlock_wire.requests import AcquireClaims, Attach, OpenSession, Renew, Request, Watch
 from raftlock_wire.shards import UNCONFIRMED, ShardMap, ShardRoute, mixed_keys, shard_of
 
 NOT_JOINED = "shards"
 JOIN_RETRY_MS = 100
-
-_NAMED = (Acquire, LeaseRequest, AcquireClaims, Get, Describe)
-# Joining starts the wait after a recovery again, so shortening it earlier would have no effect.
-_ABOUT_THE_TABLE = (*_NAMED, List, Watch, KeyRequest, ReadBackup, ShortenRecoveryWait)
 
 
 def placement_of(table: LockTable, configured: Placement | None) -> Placement | None:
@@ -39,23 +21,17 @@ def placement_of(table: LockTable, configured: Placement | None) -> Placement | 
     return table.placement if table.initialised else configured
 
 
-def refusals_by_placement(
-    requests: Sequence[Request], placement: Placement, table: LockTable, *, is_confirmed: bool
-) -> list[Answer]:
-    """Return the answers to requests for names that this shard does not serve."""
-    refused: dict[int, Answer] = {}
+def refusal_by_placement(
+    request: Request, placement: Placement, table: LockTable, *, is_confirmed: bool
+) -> Answer | None:
+    """Return the answer to a request for what this shard does not serve."""
     serves = placement.serves
-    for request in requests:
-        if serves and is_confirmed:
-            if refusal := _misplaced(request, placement):
-                refused[request.id] = refusal
-        elif isinstance(request, _ABOUT_THE_TABLE) or (serves and _resumes(request, table)):
-            reason = UNCONFIRMED if serves else NOT_JOINED
-            refused[request.id] = Overloaded(
-                id=request.id, retry_after_ms=JOIN_RETRY_MS, reason=reason
-            )
-    # Requests are removed from their frame by id, so two that share one are both refused.
-    return [refused[one.id] for one in requests if one.id in refused] if refused else []
+    if serves and is_confirmed:
+        return _misplaced(request, placement)
+    if OPERATIONS[type(request)].scope is not Scope.NONE or (serves and _resumes(request, table)):
+        reason = UNCONFIRMED if serves else NOT_JOINED
+        return Overloaded(id=request.id, retry_after_ms=JOIN_RETRY_MS, reason=reason)
+    return None
 
 
 def _resumes(request: Request, table: LockTable) -> bool:
@@ -69,8 +45,8 @@ def _resumes(request: Request, table: LockTable) -> bool:
     return isinstance(request, Renew | Attach)
 
 
-def _misplaced(request: Request, placement: Placement) -> BadRequest | None:
-    if isinstance(request, _NAMED):
+def _misplaced(request: Any, placement: Placement) -> BadRequest | None:
+    if OPERATIONS[type(request)].scope is Scope.NAME:
         name = request.resource
     elif type(request) is Watch and not request.prefix:
         name = request.name

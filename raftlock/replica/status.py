@@ -7,6 +7,7 @@ from raftlock.locks import Placement
 from raftlock.raft import Raft, Role
 from raftlock.replica.admission.admission import Admission
 from raftlock.replica.apply.applier import Applier
+from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.clients.frames import AUDIT_FULL, DISK_FULL
 from raftlock.replica.config import ReplicaConfig
@@ -29,6 +30,7 @@ class ReplicaView(Protocol):
     raft: Raft
     clock: LeaseClock
     admission: Admission
+    audit_queries: AuditQueries
     leadership: Leadership
     transfers: Transfers
     proposer: Proposer
@@ -144,6 +146,7 @@ class ReplicaStatus:
         return {
             **replica.leadership.queue_lengths(),
             **replica.admission.queue_lengths(),
+            "audit_pages": len(replica.audit_queries),
             "entries_to_apply": len(replica.applier),
             **replica.log_writer.queue_lengths(),
             "entries_proposed": len(replica.proposer),

@@ -118,9 +118,7 @@ class TimedRunner(JobRunner):
         took_us = (time.monotonic_ns() - began_ns) // 1_000
         if isinstance(job, WriteJob):
             self.syncs.observe(took_us)
-            self.written_bytes += sum(
-                len(entry.data) for write in job.writes for entry in write.entries
-            )
+            self.written_bytes += sum([len(e.data) for write in job.writes for e in write.entries])
             return result
         name = job_name(job)
         histogram = self.others.get(name)

@@ -57,6 +57,8 @@ from raftlock_wire.membership import Member, Membership
 
 log = logging.getLogger("raftlock.node")
 
+FOLLOW_EVERY_US = 20_000
+
 
 class Node:
     """One running node. Create it inside a running event loop; `run` returns when it has stopped."""
@@ -78,6 +80,7 @@ class Node:
         self.draining = False
         """Whether the node has been told to stop. It is not ready, but serves until it is `stopping`."""
         self._turn_due = False
+        self._follow_us = 0
         self._timer = TurnTimer(self._loop, clock=self._now_us, due=self._wake_after_io)
         self._connections: dict[int, ClientPort] = {}
         # IDs start at random, so that a late answer for a connection of an earlier process matches none of ours.
@@ -225,7 +228,8 @@ class Node:
         self.draining = True
         try:
             if self._replica is not None:
-                self._replica.transfers.draining = True
+                self._replica.transfers.drain()
+                self.wake()
                 await asyncio.sleep(after_ms / 1_000)
                 await shutdown.drain(self._replica, self._stop_gateways, self.wake)
         finally:
@@ -282,16 +286,9 @@ class Node:
             why = "its message contradicts what this node knows about the current term"
             self.log_throttle.warn("bad_peer_frame", peer=contradicting_peer, why=why)
             self._peers.hang_up(contradicting_peer)
-        self._peers.follow()
-        if self._replica.raft.membership is not self._membership:
-            self._check_advertised(self._replica.raft.membership)
-            self._list_gateways()
-        if self._replica.raft.leader_id == NO_NODE and not self._replica.removal.known:
-            self._warn_if_leaderless()
-        self._label_audit()
-        if self.shipping is not None:
-            self.shipping.lead(leads=self._replica.serving)
-            self._replica.recorder.shipped(self.shipping.spans)
+        if began_us >= self._follow_us or effects.notices:
+            self._follow_us = began_us + FOLLOW_EVERY_US
+            self._follow(self._replica)
         ended_us = self._now_us()
         self.meter.turn(began_us, ended_us, self._replica.counters)
         gc_policy.after_turn()
@@ -303,6 +300,19 @@ class Node:
         else:
             self._timer.set(effects.wake_us, ended_us)
 
+    def _follow(self, replica: Replica) -> None:
+        """Bring the links, the gateway and the audit's shipping in line with the replica's state."""
+        self._peers.follow()
+        if replica.raft.membership is not self._membership:
+            self._check_advertised(replica.raft.membership)
+            self._list_gateways()
+        if replica.raft.leader_id == NO_NODE and not replica.removal.known:
+            self._warn_if_leaderless()
+        self._label_audit()
+        if self.shipping is not None:
+            self.shipping.lead(leads=replica.serving)
+            replica.recorder.shipped(self.shipping.spans)
+
     def _wake_after_io(self) -> None:
         # The event loop runs timers before it polls sockets. After a stall, read pending input first, or a leader whose
         # heartbeats are waiting in the socket would be timed out.
@@ -313,10 +323,11 @@ class Node:
         for job in effects.jobs:
             self._disk.submit(job)
         assert self.audit_threads is not None
-        self.audit_threads.submit(effects)
+        if effects.audit_jobs or effects.record_jobs:
+            self.audit_threads.submit(effects)
         for asked in effects.identify_jobs:
             assert self._replica is not None
-            self._identifier.submit(asked, self._replica.admission.identifications)
+            self._identifier.submit(asked, self._replica.identifications)
         for peer, payload in effects.peer_frames:
             if self._peers.send(peer, payload):
                 self.meter.to_peers.add(len(payload))
@@ -457,7 +468,7 @@ class Node:
             wanted = self._replica.client_frame(connection.tag, payload)
             if wanted != connection.wanted:
                 connection.want_input(wanted)
-            if not self._turn_due and self._replica.ticks.is_worth_turn(payload):
+            if not self._turn_due and self._replica.needs_turn(payload):
                 self.wake()
 
     def complain(self, address: str, reason: str, why: str) -> None:

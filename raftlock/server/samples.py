@@ -265,8 +265,8 @@ def _audit(found: Found, replica: Replica, audit: AuditLog | None) -> None:
     found["raftlock_audit_under_way_bytes"] = {_ONE: recorder.under_way_size}
     found["raftlock_audit_entries_total"] = {_ONE: recorder.entries_recorded}
     found["raftlock_audit_commands_total"] = {_ONE: recorder.commands_recorded}
-    found["raftlock_audit_read_records_total"] = {_ONE: replica.admission.records.records}
-    found["raftlock_audit_read_bytes_total"] = {_ONE: replica.admission.records.scanned}
+    found["raftlock_audit_read_records_total"] = {_ONE: replica.audit_queries.records}
+    found["raftlock_audit_read_bytes_total"] = {_ONE: replica.audit_queries.scanned}
     kept = audit.kept
     found["raftlock_audit_segments"] = {("segment",): kept.segments, ("gap",): kept.gaps}
     found["raftlock_audit_size_bytes"] = {_ONE: kept.size}

@@ -299,13 +299,11 @@ class Store:
 
         After DiskFailed, nothing more may be acknowledged and the process must exit.
         """
-        hard_state = next(
-            (w.hard_state for w in reversed(writes) if w.hard_state is not None), None
-        )
+        hard_states = [write.hard_state for write in writes if write.hard_state is not None]
         entries = _merged(writes)
-        if hard_state is not None:
+        if hard_states:
             with disk_errors("writing the vote file"):
-                self._votes.write(hard_state)
+                self._votes.write(hard_states[-1])
         if entries:
             with disk_errors("writing the log"):
                 self._wal.append(entries)

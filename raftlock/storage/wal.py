@@ -6,7 +6,7 @@ truncates a bad record with nothing valid after it, and treats any other as corr
 
 import errno
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from raftlock.storage.deferred_delete import retire
 from raftlock.storage.disk import Disk
@@ -50,10 +50,10 @@ class Segment:
     size: int
     last_index: Index
     """The highest index in any of its records, or 0."""
+    name: str = field(init=False)
 
-    @property
-    def name(self) -> str:
-        return segment_name(self.number)
+    def __post_init__(self) -> None:
+        self.name = segment_name(self.number)
 
 
 def segment_name(number: int) -> str:

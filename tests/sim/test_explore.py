@@ -25,11 +25,11 @@ from raftlock.locks.queries import RenewalClass
 from raftlock.raft import core, election, replication
 from raftlock.raft.quorum import quorum_value
 from raftlock.raft.state import RaftState, Role
+from raftlock.replica.consensus import Consensus
 from raftlock.replica.leader import renewals
 from raftlock.replica.leader.read_index import Reads
 from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leases import deadlines
-from raftlock.replica.replica import Replica
 from raftlock_wire.answers import Answer, Cancelled
 from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
@@ -120,11 +120,9 @@ def _added_to_a_round_under_way(self: Reads, waiting: Any) -> None:
     (self._asked[-1][1] if self._asked else self._fresh).append(waiting)
 
 
-def _served_at_once(
-    self: Replica, wall_us: int, inner: Callable[..., None] = Replica._elected
-) -> None:
-    inner(self, wall_us)
-    self.leadership.serving = True
+def _served_at_once(self: Consensus, inner: Callable[..., None] = Consensus._elected) -> None:
+    inner(self)
+    self._leadership.serving = True
 
 
 def _offers_are_in_session(table: Any, grant: Grant | None, token: int) -> RenewalClass:
@@ -230,7 +228,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a leader that serves before it has applied an entry of its term": Planted(
-        lambda: [patch.object(Replica, "_elected", _served_at_once)],
+        lambda: [patch.object(Consensus, "_elected", _served_at_once)],
         _leases([[OWN, Act("acquire", "s", 100)]], steps=3, elections=1),
         "never early",
     ),

@@ -66,6 +66,22 @@ ALLOWED = {
         "raftlock.transport",
     },
 }
+REPLICA_LAYERS = [
+    "config handshake jobs leases peer_messages scheduler shards",
+    "access effects",
+    "tenants",
+    "clients",
+    "audit",
+    "disk",
+    "leader",
+    "members",
+    "apply",
+    "watches",
+    "admission",
+    "consensus peers status",
+    "replica",
+]
+"""The folders and modules of `replica`. Each imports only from earlier lines."""
 IMPURE = {
     "asyncio", "uvloop", "socket", "os", "pathlib", "time", "random", "threading", "logging", "queue",
     "secrets", "signal", "subprocess",
@@ -205,6 +221,20 @@ def test_the_cores_are_pure(path: str) -> None:
 def test_there_are_no_import_cycles() -> None:
     """Imports under TYPE_CHECKING and inside functions count: they hide a cycle from Python, not from the reader."""
     assert [sorted(cycle) for cycle in import_cycles(import_graph(project_sources()))] == []
+
+
+def test_folders_of_the_replica_import_in_one_direction() -> None:
+    def layer(module: str) -> int:
+        name = module.split(".")[2]
+        return next(n for n, names in enumerate(REPLICA_LAYERS) if name in names.split())
+
+    assert [
+        (module, imported)
+        for module, imports in import_graph(project_sources()).items()
+        for imported in imports
+        if module.startswith("raftlock.replica.") and imported.startswith("raftlock.replica.")
+        if module.split(".")[2] != imported.split(".")[2] and layer(imported) >= layer(module)
+    ] == []
 
 
 def test_the_cycle_check_sees_hidden_imports() -> None:

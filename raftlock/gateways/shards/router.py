@@ -71,9 +71,7 @@ class Router:
                 clock=clock,
                 nonces=lambda: secrets.token_bytes(NONCE_SIZE),
                 count_idle=lambda change: count_requests(-change),
-                limits_sessions=lambda: bool(
-                    node.replica and node.replica.admission.quotas.limits_sessions
-                ),
+                limits_sessions=lambda: bool(node.replica and node.replica.quotas.limits_sessions),
             )
 
         self.clients = [client(number) for number in range(count)]

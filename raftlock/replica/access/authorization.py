@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from raftlock.locks.operations import OPERATIONS, Permission
 from raftlock.replica.access.principals import EVERYBODY, Issuer, WhoIndex, own_prefixes
 from raftlock.replica.access.quotas import Quotas
-from raftlock_wire.answers import Answer, Forbidden
+from raftlock_wire.answers import Forbidden
 from raftlock_wire.keys import NO_END, Delete, Put, parts_of
 from raftlock_wire.messages import ListBy
 from raftlock_wire.requests import (
@@ -252,20 +252,6 @@ def denied(
     if (named and permission in _OF_OWNER) or allows(request, rights, attached):
         return ""
     return f"the access file does not allow this client to {action}"
-
-
-def refusals_by_rights(
-    requests: Sequence[Request], rights: Rights, attached: Collection[int], *, named: bool
-) -> list[Answer]:
-    """Return the answers to the requests that are not allowed."""
-    why: dict[int, str] = {}
-    for request in requests:
-        # Requests are removed from their frame by id, so two that share one are both refused.
-        if request.id not in why and (text := denied(request, rights, attached, named=named)):
-            why[request.id] = text
-    if not why:
-        return []
-    return [forbidden(one.id, why[one.id], named=named) for one in requests if one.id in why]
 
 
 def forbidden(request_id: int, why: str, *, named: bool) -> Forbidden:

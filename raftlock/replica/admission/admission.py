@@ -1,57 +1,52 @@
-"""Admission: every client frame is decoded, checked, and then answered, logged or forwarded (R7).
+"""Admission: every client frame is decoded, checked, and then answered, logged or forwarded (R7)."""
 
-Of the log and the disk it knows only whether this node leads, and whether there is room.
-"""
-
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from typing import Protocol
 
 from raftlock.locks import Placement
 from raftlock.raft import Raft, Role
-from raftlock.replica import peer_messages
-from raftlock.replica.access.authorization import Rights, refusals_by_rights
-from raftlock.replica.access.concealing import ids_to_conceal
-from raftlock.replica.admission.budget import (
-    FRAME_WORK,
-    OVER_QUOTA_WORK,
-    REQUEST_WORK,
-    Budget,
-    unlogged_work,
-)
-from raftlock.replica.admission.enforcement import Enforcement, Release
+from raftlock.replica.admission.budget import FRAME_WORK, work_of
+from raftlock.replica.admission.checks import Checks
 from raftlock.replica.admission.forwarding import Forwarder
-from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.admission.inbox import Inbox
 from raftlock.replica.admission.leaderless import PendingForLeader
-from raftlock.replica.admission.local import LocalRequests, StatusReport
+from raftlock.replica.admission.local import LocalRequests, is_local
 from raftlock.replica.admission.refusal_counts import RefusalCounts
-from raftlock.replica.admission.table_checks import (
-    ALL_LOGGED_SINCE,
-    refusals_by_version,
-    refusals_of_forcing,
-    refusals_of_values,
-)
 from raftlock.replica.admission.tracing import trace_notice
 from raftlock.replica.apply.applier import Applier
-from raftlock.replica.audit.queries import AuditQueries
-from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.connections import Clients, goodbye, refused_hello
 from raftlock.replica.clients.decode import Message, decode_frame
-from raftlock.replica.clients.frames import ClassifiedFrame, classify, overloaded
+from raftlock.replica.clients.frames import Frame, overloaded
 from raftlock.replica.clients.outbox import Outbox
-from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import CloseClient, Effects
 from raftlock.replica.leader.leadership import Leadership
-from raftlock.replica.members.confirmation import Confirmation
-from raftlock.replica.shards import placement_of, refusals_by_placement
-from raftlock.replica.watches.keys.watches import KeyWatches
-from raftlock.replica.watches.watches import Watches
+from raftlock.replica.leases.clock import LeaseClock
+from raftlock.replica.members.transfers import Transfers
+from raftlock.replica.scheduler import SLACK_US, Scheduler, Stage
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
-from raftlock_wire.answers import Answer, NoQuorum
+from raftlock_wire.answers import NoQuorum
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.status import Status
+
+
+class NodeView(Protocol):
+    """What admission reads of its replica, to decide where a request goes."""
+
+    config: ReplicaConfig
+    counters: Counters | None
+    raft: Raft
+    clock: LeaseClock
+    applier: Applier
+    leadership: Leadership
+    transfers: Transfers
+
+    @property
+    def placement(self) -> Placement | None:
+        """Return the cluster's place in its set of shards."""
 
 
 class Admission:
@@ -59,102 +54,68 @@ class Admission:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
-        node_id: NodeId,
-        raft: Raft,
-        log_writer: LogWriter,
-        leadership: Leadership,
+        view: NodeView,
         clients: Clients,
+        checks: Checks,
+        local: LocalRequests,
+        forwarder: Forwarder,
+        refusals: RefusalCounts,
         outbox: Outbox,
         effects: Effects,
-        counters: Counters | None,
-        refusals: RefusalCounts,
-        recorder: AuditRecorder,
-        status: Callable[[], StatusReport],
-        applier: Applier,
-        watches: Watches,
-        key_watches: KeyWatches,
-        placement: Placement | None,
-        confirmation: Confirmation,
-        trace: bool,
     ) -> None:
-        """`status` answers NODE_STATUS. With `trace`, the route of each frame is logged."""
-        self._node_id = node_id
-        self._raft = raft
-        self._leadership = leadership
+        self._view = view
+        self._leadership = view.leadership
         self._clients = clients
+        self._checks = checks
+        self._local = local
+        self._forwarder = forwarder
+        self._refusals = refusals
         self._outbox = outbox
         self._effects = effects
-        self._counters = counters
-        self._refusals = refusals
-        self._applier = applier
-        self._watches = watches
-        self._key_watches = key_watches
-        self._configured = placement
-        self._confirmation = confirmation
-        self._trace = trace
         self.inbox = Inbox()
-        self.quotas = Enforcement(applier)
         self.leaderless = PendingForLeader()
-        self.records = AuditQueries(
-            clients=clients, outbox=outbox, effects=effects, counters=counters
-        )
-        self.identifications = Identifications(outbox=outbox, effects=effects, counters=counters)
-        self._budget = Budget(leadership=leadership, log_writer=log_writer, recorder=recorder)
-        self._forwarder = Forwarder(node_id=node_id, leadership=leadership, effects=effects)
-        self._local = LocalRequests(
-            applier=applier,
-            leadership=leadership,
-            audit_queries=self.records,
-            identifications=self.identifications,
-            watches=watches,
-            key_watches=key_watches,
-            status=status,
-            outbox=outbox,
-            refusals=refusals,
-            counters=counters,
-        )
         self._releasing = False
         """Whether frames that waited for a leader are ready, and did not fit into this turn."""
         self._elected_us = 0
-        self._receipt_us = 0
-        """The lease clock of this turn."""
-        self._now_us = 0
+        self._leader_id = NO_NODE
+        """The leader, if it is reachable in this turn."""
+        self._task = scheduler.task(self._run, Stage.REQUESTS)
+        self._sweeping = scheduler.task(self._sweep_tenants, Stage.BACKGROUND)
 
     # Input, buffered until the turn
-
-    def closed(self, conn_id: int) -> None:
-        """Handle the closing of a connection. What it sent before is still processed."""
-        self._forwarder.closed(self._clients.closed(conn_id))
-        self._watches.connection_closed(conn_id)
-        self._key_watches.connection_closed(conn_id)
 
     def frame(self, conn_id: int, payload: bytes) -> bool:
         """Queue a client's frame. Return False if the caller must pause reading the connection."""
         origin = self._clients.local.get(conn_id)
         if origin is None:
             return True
-        self.inbox.add(origin, payload)
+        self.inbox.add(origin, payload, self._view.clock.stamp_us)
+        self._task.wake()
         wanted = origin.wants_input
         if not wanted:
-            self._clients.paused[conn_id] = origin
+            self._clients.pause(origin)
         return wanted
 
-    def forwarded(self, peer: NodeId, message: peer_messages.Forwarded) -> None:
-        """Handle what a follower forwards, or what the leader sends back (R7)."""
-        code, items = message
-        if code == peer_messages.FORWARD:
-            for conn_id, principal, address, payload in items:
-                self.inbox.add(self._clients.behind(peer, conn_id, principal, address), payload)
-        elif code == peer_messages.FORWARD_RESULT:
-            for conn_id, messages in items:
-                self._clients.result(conn_id, messages)
-        elif code == peer_messages.FORWARD_CLOSED:
-            for conn_id in items:
-                self._forwarder.closed(self._clients.closed_behind(peer, conn_id))
-        elif code == peer_messages.REFUSALS:
-            for since_us, refused in items:
-                self._refusals.reported(peer, since_us, refused)
+    def closed(self, conn_id: int) -> None:
+        """Handle the closing of a connection. What it sent before is still processed."""
+        self._forwarder.closed(self._clients.closed(conn_id))
+        self._local.closed(conn_id)
+
+    def forwarded(
+        self, peer: NodeId, frames: Sequence[tuple[int, str, str, bytes]], _now_us: int
+    ) -> None:
+        """Queue the frames that a follower has forwarded since the previous turn (R7)."""
+        for conn_id, principal, address, payload in frames:
+            origin = self._clients.behind(peer, conn_id, principal, address)
+            self.inbox.add(origin, payload, self._view.clock.previous_us)
+        self._task.wake()
+
+    def closed_behind(self, peer: NodeId, conn_ids: Sequence[int], _now_us: int) -> None:
+        """Handle the closing of connections that a follower served."""
+        for conn_id in conn_ids:
+            self._forwarder.closed(self._clients.closed_behind(peer, conn_id))
 
     def peer_lost(self, peer: NodeId) -> None:
         """Forget the connections behind a peer. If it led, answer UNKNOWN to what it was sent."""
@@ -162,41 +123,47 @@ class Admission:
             if origin.waiting_size:
                 self._drop(origin)
             self._forwarder.closed(origin)
-        if peer == self._raft.leader_id:
-            self._clients.leader_lost()
+        if peer == self._view.raft.leader_id:
+            self.leader_lost()
+
+    def leader_lost(self) -> None:
+        """Handle a change of the term or the leader, or the loss of a link to it."""
+        self._forwarder.leader_lost()
+        self._task.wake()
 
     def elected(self, stamp_us: int) -> None:
         """Start a leadership at this time on the lease clock."""
         self.inbox.elected(stamp_us)
         self._elected_us = stamp_us
 
-    def stepped_down(self) -> None:
-        """Let the frames that were held back go to the next leader."""
-        # Followers report closed connections to the next leader, so these would stay here forever.
-        self._applier.deferred_free.add([self._clients.all_lost()])
+    def stepped_down(self) -> object:
+        """Let the frames that were held back go to the next leader. Return what is to be freed."""
         self.inbox.release_held_back()
+        # Followers report closed connections to the next leader, so these would stay here forever.
+        return self._clients.all_lost()
 
     # The turn
 
-    def turn(self, receipt_us: int, now_us: int) -> None:
-        """Handle one turn's worth of frames. `receipt_us` is the lease clock, `now_us` monotonic."""
-        self.leaderless.update(now_us, leader_known=self._clients.leader_id != NO_NODE)
+    def _run(self, now_us: int) -> None:
+        """Handle one turn's worth of frames."""
+        inbox, leaderless = self.inbox, self.leaderless
+        self._leader_id, paused = self._forwarder.leader(), self._view.transfers.pauses
+        leaderless.update(now_us, leader_known=self._leader_id != NO_NODE, paused=paused)
         self._releasing = False
-        if self.inbox.size or self.inbox.overflow:
-            self._receipt_us, self._now_us = receipt_us, now_us
-            self._budget.begin_turn()
+        if inbox.size or inbox.overflow:
+            self._checks.budget.begin_turn()
             self._local.begin_turn(now_us)
             self._drain()
-        self.inbox.end_turn(receipt_us)
-        if self._clients.untold:
-            self._clients.tell_routes_lost()
-        self.records.turn(self._applier.table.applied_index)
-        self._forwarder.turn(self._clients.leader_id, self._clients.retired_numbers)
+        inbox.end_turn()
+        if inbox.backlog.count or self._releasing:
+            self._task.wake()
+        elif inbox.size or self._leader_id == NO_NODE:
+            self._task.retry()
+            if leaderless.expects_leader and (timeout_us := leaderless.wake_us) is not None:
+                self._task.wake_at(timeout_us)
 
-    def tick(self, now_us: int) -> None:
-        """Forget idle tenants, and continue counting what each principal has."""
-        self.inbox.tenants.sweep(now_us)
-        self.quotas.tick(now_us)
+    def _sweep_tenants(self, now_us: int) -> None:
+        self._sweeping.wake_at(now_us + self.inbox.tenants.sweep(), SLACK_US)
 
     def _drain(self) -> None:
         inbox, serving = self.inbox, self._leadership.serving
@@ -204,39 +171,26 @@ class Admission:
             inbox.release_held_back()
         overflow, inbox.overflow = inbox.overflow, []
         for origin, payload in overflow:
-            self._shed_frame(origin, payload)
+            messages = self._decode(origin, payload)
+            origin.in_flight += len(messages)
+            if messages:
+                self._refusals.refuse(origin, [overloaded(message.id) for message in messages])
         # A new leader answers nothing from its table until it has applied an entry of its term (L5).
-        holds_back = not serving and self._raft.role is Role.LEADER
+        holds_back = not serving and self._view.raft.role is Role.LEADER
         if self.leaderless.origins and not (self.leaderless.expects_leader or holds_back):
             self._release_pending()
         inbox.drain(self._handle, holds_back=holds_back)
 
     def _release_pending(self) -> None:
         """Dispatch the frames that waited for a leader: there is one now, or they have timed out."""
-        budget, work_left = self._budget, 4 * limits.TURN_WORK_MAX
+        work_left = 4 * limits.TURN_WORK_MAX
         while self.leaderless.origins and work_left > 0:
             origin, frame = self.leaderless.take()
-            work_left -= FRAME_WORK + REQUEST_WORK * (len(frame.logged) + frame.extra_weight)
-            work_left -= unlogged_work(frame.unlogged)
             self.inbox.charge(origin, -len(frame.payload))
-            if self._leadership.serving:
-                # Each frame was classified as if all the room were its own.
-                room = budget.room(origin)
-                frame, refused = classify(
-                    frame.payload, frame.requests, origin.attached, room, budget.shortage
-                )
-                self._refuse(origin, refused)
-                refused = budget.shed_pages(origin, frame.unlogged, self._applier.table)
-                frame = self._without(origin, frame, refused)
+            work_left -= work_of(frame)
             self._dispatch(origin, frame)
+            work_left -= frame.extra_work
         self._releasing = bool(self.leaderless.origins)
-
-    @property
-    def wants_turn(self) -> bool:
-        """Return whether work waits that did not fit into this turn."""
-        if self.inbox.backlog.count or self._releasing:
-            return True
-        return bool(self._clients.untold) or self._forwarder.is_behind
 
     def handled_until_us(self, stamp_us: int) -> int:
         """Return the time up to which all input is handled. Leases expire only up to it (L3)."""
@@ -247,154 +201,83 @@ class Admission:
 
     def _handle(self, origin: ClientConnection, payload: bytes) -> int:
         """Handle a frame, and return the work that it took."""
-        try:
-            messages = self._decode(origin, payload)
-        except BadFrame as error:
-            if self._counters is not None:
-                self._counters.refusals["bad_frame"] += 1
-            self._close_bad(origin, error)
+        messages = self._decode(origin, payload)
+        if not messages:
             return FRAME_WORK
-        work = FRAME_WORK + REQUEST_WORK * len(messages)
+        frame, checks = Frame(payload, messages), self._checks
+        work = work_of(frame)
         if origin.local and not origin.greeted:
             self._greet(origin, messages)
             return work
         origin.in_flight += len(messages)
-        budget = self._budget
-        if budget.exceeds_share(origin):
-            self._refuse(origin, [overloaded(message.id) for message in messages])
-            return work
-        attached = origin.attached if origin.local else None
-        frame, refused = classify(payload, messages, attached, budget.room(origin), budget.shortage)
-        if refused:
-            self._refuse(origin, refused)
-        work += REQUEST_WORK * frame.extra_weight
-        if origin.rights is not None and not (frame.plain and origin.rights.locks_all):
-            frame = self._authorize(origin, frame, origin.rights)
-        if not frame.plain:
-            unlogged = frame.unlogged
-            frame = self._screen(origin, frame)
-            work += unlogged_work(unlogged)
+        checks.run(checks.of_client if origin.local else checks.on_arrival, origin, frame)
+        if origin.local and frame.unlogged:
+            self._answer_locally(origin, frame)
         if frame.requests:
-            if self._trace:
-                leader_id, serving = self._raft.leader_id, self._leadership.serving
+            if self._view.config.trace:
+                leader_id, serving = self._view.raft.leader_id, self._leadership.serving
                 self._effects.notices.append(trace_notice(origin, messages, leader_id, serving))
             if origin in self.leaderless.origins:
                 self._keep_for_leader(origin, frame)
             else:
-                work += self._dispatch(origin, frame)
-        return work
+                self._dispatch(origin, frame)
+        return work + frame.extra_work
 
     def _decode(self, origin: ClientConnection, payload: bytes) -> Sequence[Message]:
+        """Return a frame's messages. If it is malformed, close the connection and return none."""
         # A follower forwards key requests only from its gateway.
         keys = origin.gateway or not origin.local
-        return decode_frame(payload, self._leadership.leases.locks.requests, keys=keys)
+        try:
+            return decode_frame(payload, self._leadership.leases.locks.requests, keys=keys)
+        except BadFrame as error:
+            if self._view.counters is not None:
+                self._view.counters.refusals["bad_frame"] += 1
+            # A follower counts those of its own clients.
+            if origin.local:
+                self._refusals.count(origin, int(Status.BAD_REQUEST), "bad_frame")
+            self.close(origin, "bad_frame", str(error))
+            return ()
 
-    def _authorize(
-        self, origin: ClientConnection, frame: ClassifiedFrame, rights: Rights
-    ) -> ClassifiedFrame:
-        """Refuse what the access file does not allow, and note which answers to conceal."""
-        named = bool(origin.principal)
-        denied = refusals_by_rights(frame.requests, rights, origin.attached, named=named)
-        frame = self._without(origin, frame, denied)
-        if not frame.plain:
-            denied = refusals_of_forcing(frame.logged, rights, self._applier.table, named=named)
-            frame = self._without(origin, frame, denied)
-        origin.concealed.update(ids_to_conceal(frame.requests, rights))
-        return frame
+    def _answer_locally(self, origin: ClientConnection, frame: Frame) -> None:
+        """Take the requests that need no leader out of a frame, and answer them."""
+        if requests := list(filter(is_local, frame.requests)):
+            frame.drop(requests)
+            local = Frame(b"", requests)
+            self._checks.run(self._checks.before_answer, origin, local)
+            frame.extra_work += local.extra_work
+            for release in local.reservations:
+                release()
+            self._local.handle(origin, local.requests)
 
-    def _screen(self, origin: ClientConnection, frame: ClassifiedFrame) -> ClassifiedFrame:
-        """Apply the limits on pages, leases and sessions, and answer what needs no leader."""
-        if origin.local and frame.unlogged:
-            frame = self._own_names(origin, frame)
-        size_max = self._applier.table.settings.key_value_limit
-        if origin.gateway and len(frame.payload) > size_max:
-            frame = self._without(origin, frame, refusals_of_values(frame.requests, size_max))
-        refused = self._budget.shed_pages(origin, frame.unlogged, self._applier.table)
-        refused += self._budget.shed_renewals(origin, frame.unlogged)
-        if origin.local:
-            refused += origin.reserve_sessions(frame.requests, self._applier.table)
-        frame = self._without(origin, frame, refused)
-        if origin.local and self.quotas.rules is not None:
-            refused = self.quotas.check_local(origin, frame.requests, self._now_us)
-            frame = self._without(origin, frame, refused)
-        if origin.local and (handled := self._local.handle(origin, frame.unlogged)):
-            return frame.without(handled)
-        return frame
-
-    def _own_names(self, origin: ClientConnection, frame: ClassifiedFrame) -> ClassifiedFrame:
-        """Refuse the requests for names that this shard does not serve."""
-        table, is_confirmed = self._applier.table, self._confirmation.is_given
-        placement = placement_of(table, self._configured)
-        if placement is None:
-            return frame
-        refused = refusals_by_placement(frame.requests, placement, table, is_confirmed=is_confirmed)
-        return self._without(origin, frame, refused)
-
-    def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> int:
-        """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM.
-
-        Return the work that refusals for a quota took.
-        """
-        over_quota: Sequence[Answer] = ()
+    def _dispatch(self, origin: ClientConnection, frame: Frame) -> None:
+        """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM."""
+        view, checks = self._view, self._checks
         if self.leaderless.expects_leader and origin.local:
             self._keep_for_leader(origin, frame)
         elif self._leadership.serving:
-            table = self._applier.table
-            frame = self._own_names(origin, frame)
-            if table.version < ALL_LOGGED_SINCE:
-                refused = refusals_by_version(frame.logged, table.version)
-                frame = self._without(origin, frame, refused)
-            reserved: Sequence[Release] = ()
-            if self.quotas.rules is not None:
-                over_quota, reserved = self.quotas.check(origin, frame.requests, self._now_us)
-                frame = self._without(origin, frame, over_quota)
-            self._leadership.admit(table, origin, frame, self._receipt_us, reserved)
-        elif origin.local and self._clients.leader_id not in (NO_NODE, self._node_id):
-            self._clients.forwarded(origin, frame.requests)
-            if self._counters is not None:
-                self._counters.forwarded += len(frame.requests)
-            self._forwarder.frame(origin, frame.payload)
+            checks.run(checks.before_answer, origin, frame)
+            frame.repack()
+            # The clock was read after the last input of this turn (L4).
+            self._leadership.admit(view.applier.table, origin, frame, view.clock.stamp_us)
+        elif origin.local and self._leader_id not in (NO_NODE, view.config.node_id):
+            checks.run(checks.before_forwarding, origin, frame)
+            frame.repack()
+            if frame.requests:
+                self._forwarder.frame(origin, frame)
         else:
             why = "no leader is known" if origin.local else "this node is not the leader"
-            self._refuse(origin, [NoQuorum(id=request.id, why=why) for request in frame.requests])
-        return OVER_QUOTA_WORK * len(over_quota)
+            self._refusals.refuse(origin, [NoQuorum(id=one.id, why=why) for one in frame.requests])
 
-    def _keep_for_leader(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
+    def _keep_for_leader(self, origin: ClientConnection, frame: Frame) -> None:
+        frame.repack()
         self.leaderless.keep(origin, frame)
         self.inbox.charge(origin, len(frame.payload))
-
-    # Refusals
-
-    def _refuse(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
-        if self._counters is not None:
-            self._counters.refused(answers)
-        self._refusals.refused(origin, answers)
-        self._outbox.answers(origin, answers)
-
-    def _without(
-        self, origin: ClientConnection, frame: ClassifiedFrame, refused: Sequence[Answer]
-    ) -> ClassifiedFrame:
-        """Send these refusals, and return the rest of the frame."""
-        if not refused:
-            return frame
-        self._refuse(origin, refused)
-        return frame.without({answer.id for answer in refused})
-
-    def _shed_frame(self, origin: ClientConnection, payload: bytes) -> None:
-        """Refuse every request of a frame that arrived while the inbox was full."""
-        try:
-            messages = self._decode(origin, payload)
-        except BadFrame as error:
-            self._close_bad(origin, error)
-            return
-        origin.in_flight += len(messages)
-        self._refuse(origin, [overloaded(message.id) for message in messages])
 
     # Opening and closing connections
 
     def _greet(self, origin: ClientConnection, messages: Sequence[Message]) -> None:
-        placement = placement_of(self._applier.table, self._configured)
-        answer = self._clients.hello(origin, messages, self._raft.membership, placement)
+        view = self._view
+        answer = self._clients.hello(origin, messages, view.raft.membership, view.placement)
         origin.in_flight += 1
         self._outbox.answers(origin, [answer])
         if not origin.greeted:
@@ -402,19 +285,13 @@ class Admission:
             self._refusals.count(origin, answer.status, reason)
             self.close(origin, "hello", text, reason)
 
-    def _close_bad(self, origin: ClientConnection, error: BadFrame) -> None:
-        """Close a connection for a malformed frame. A follower counts those of its own clients."""
-        if origin.local:
-            self._refusals.count(origin, int(Status.BAD_REQUEST), "bad_frame")
-        self.close(origin, "bad_frame", str(error))
-
     def close(self, origin: ClientConnection, code: str, text: str, reason: str = "") -> None:
         """Say goodbye and close a connection, unless a follower serves it.
 
         `reason` is logged in place of `code`, if it is more specific.
         """
         if origin.local:
-            self._outbox.flush(self._raft.leader_id, self._effects)
+            self._outbox.flush()
             self._effects.client_frames.append((origin.conn_id, goodbye(code, text)))
             self._effects.client_closes.append(CloseClient(origin.conn_id))
             if code != "stopping":
@@ -429,8 +306,9 @@ class Admission:
         """Discard what waits of a connection that can no longer be answered."""
         self.inbox.drop(origin)
         self.inbox.charge(origin, -self.leaderless.drop(origin))
+        self._task.wake()
 
     def queue_lengths(self) -> dict[str, int]:
         """Return the length of each queue, by name."""
         waiting = len(self.inbox.backlog) + len(self.inbox.held_back) + len(self.leaderless)
-        return {"waiting_frames": waiting, "audit_pages": len(self.records)}
+        return {"waiting_frames": waiting}

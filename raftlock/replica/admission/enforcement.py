@@ -4,15 +4,18 @@ The leader checks everything that reaches it, so a quota is one limit for the wh
 checks the rate of the requests that it answers itself.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from raftlock.locks import LockTable
-from raftlock.locks.operations import OPERATIONS, Route
+from raftlock.locks.operations import OPERATIONS
 from raftlock.replica.access.quotas import UNLIMITED, Quotas
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.frames import Frame, Refused
 from raftlock.replica.clients.key_writes import weigh
+from raftlock.replica.leases.clock import LeaseClock
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.replica.tenants.allowance import Allowance, Demand
 from raftlock.replica.tenants.usage import Usage
 from raftlock_wire import requests as r
@@ -22,26 +25,21 @@ from raftlock_wire.quotas import LOCKS, RATE, SESSIONS, TTL, WAITERS
 
 COUNT_EVERY_US = 10_000
 """A slice of counting takes a few milliseconds, so this leaves most of the time to requests."""
-_COUNTED = frozenset({
-    r.Check, r.Get, r.Describe, r.AuditRead, r.Watch, r.ChangeMetadata,
-    r.CompactKeys, r.ReadKeys, r.ReadLease, r.ListLeases,
-})  # fmt: skip
-"""Requests that count towards the rate, and towards nothing else."""
-
-type Release = Callable[[], None]
-"""Ends a reservation."""
+REVIEW_EVERY_US = 100_000
+OVER_QUOTA_WORK = 8
+"""What a refusal costs a turn in addition, so that a flood of them uses up its sender's share."""
 
 
 class Enforcement:
     """The quotas of one node."""
 
-    def __init__(self, applier: Applier) -> None:
+    def __init__(self, scheduler: Scheduler, applier: Applier, clock: LeaseClock) -> None:
         self._applier = applier
+        self._clock = clock
         self.rules: Quotas | None = None
         """None if the access file has none. Nothing is counted or checked then."""
         self._usage: Usage | None = None
-        self.wake_us: int | None = None
-        """When the next slice of the table is to be counted."""
+        self._task = scheduler.task(self._count, Stage.BACKGROUND, every_us=REVIEW_EVERY_US)
 
     @property
     def limits_sessions(self) -> bool:
@@ -51,17 +49,19 @@ class Enforcement:
     def configure(self, quotas: Quotas | None) -> None:
         """Put quotas in force. What a principal already has is never taken from it."""
         self.rules = quotas
+        self._task.wake()
         if self._usage is not None and not (quotas and quotas.limits_usage):
             self._applier.deferred_free.add(self._usage.parts())
-            self._usage = self._applier.table.ledger.meter = self.wake_us = None
+            self._usage = self._applier.table.ledger.meter = None
 
-    def tick(self, now_us: int) -> None:
+    def _count(self, now_us: int) -> None:
         """Count another slice of the table, if some of it is not counted yet."""
-        if self.rules is None or not self.rules.limits_usage or now_us < (self.wake_us or 0):
+        if self.rules is None or not self.rules.limits_usage:
             return
         usage = self._current_usage()
         usage.count_slice(self._applier.table)
-        self.wake_us = None if usage.is_complete else now_us + COUNT_EVERY_US
+        if not usage.is_complete:
+            self._task.wake_at(now_us + COUNT_EVERY_US)
 
     def _current_usage(self) -> Usage:
         """Return the counts, which start anew when a snapshot or a recovery replaces the table."""
@@ -73,38 +73,31 @@ class Enforcement:
             usage.count_slice(table)
         return usage
 
-    def check_local(
-        self, origin: ClientConnection, requests: Sequence[r.Request], now_us: int
-    ) -> list[Answer]:
-        """Return the refusals among the requests that this node answers without the leader."""
-        refused, releases = self.check(origin, list(filter(_is_local, requests)), now_us)
-        for release in releases:
-            release()
-        return _with_same_ids(refused, requests)
-
-    def check(
-        self, origin: ClientConnection, requests: Sequence[r.Request], now_us: int
-    ) -> tuple[list[Answer], list[Release]]:
-        """Return the refusals, and what must be called once the other requests are applied."""
+    def check(self, origin: ClientConnection, frame: Frame) -> Refused:
+        """Refuse what exceeds a quota, and give the frame the reservations of the rest."""
+        if self.rules is None:
+            return []
         allowance, table = self._allowance(origin), self._applier.table
         if allowance.quota is UNLIMITED:
-            return [], []
-        demand = _demand_of(requests, allowance, table)
+            return []
+        demand, now_us = _demand_of(frame.requests, allowance, table), self._clock.read_us or 0
         if not (demand.counted or demand.opens or demand.ttl_ms):
-            return [], []
+            return []
         # Nearly every frame fits as a whole. If not, each request is decided by itself.
         if self._reserve(allowance, origin.principal, demand, now_us) is None:
-            return [], [partial(allowance.release, demand)]
-        refused: list[Answer] = []
-        releases: list[Release] = []
-        for request in requests:
+            frame.reservations = [partial(allowance.release, demand)]
+            return []
+        refused: Refused = []
+        frame.reservations = releases = []
+        for request in frame.requests:
             demand = _demand_of((request,), allowance, table)
             refusal = self._reserve(allowance, origin.principal, demand, now_us)
             if refusal is None:
                 releases.append(partial(allowance.release, demand))
             elif not (allowance.has_reserved(request) or _is_decided(table, request)):
-                refused.append(refusal)
-        return _with_same_ids(refused, requests), releases
+                refused.append((request, refusal))
+        frame.extra_work += OVER_QUOTA_WORK * len(refused)
+        return refused
 
     def _allowance(self, origin: ClientConnection) -> Allowance:
         quotas, allowance = self.rules, origin.tenant.allowance
@@ -196,7 +189,7 @@ def _demand_of(requests: Sequence[r.Request], allowance: Allowance, table: LockT
 
 def _add_other(demand: Demand, request: r.Request, table: LockTable) -> int:
     """Add a request that is not an acquire, and return the TTL that it asks for."""
-    if type(request) in _COUNTED:
+    if OPERATIONS[type(request)].rated:
         demand.counted += 1
     elif type(request) is r.OpenSession:
         demand.sessions += 1
@@ -234,13 +227,3 @@ def _is_decided(table: LockTable, request: r.Request) -> bool:
         last = session.slots.get(request.slot)
         return last is not None and request.n <= last.n
     return type(request) is r.OpenSession and request.nonce in table.sessions.by_nonce
-
-
-def _is_local(request: r.Request) -> bool:
-    return OPERATIONS[type(request)].route is Route.LOCAL or getattr(request, "stale", False)
-
-
-def _with_same_ids(refused: list[Answer], requests: Sequence[r.Request]) -> list[Answer]:
-    """Requests are removed from their frame by id, so two that share one are both refused."""
-    by_id = {answer.id: answer for answer in refused}
-    return [by_id[request.id] for request in requests if request.id in by_id] if refused else []

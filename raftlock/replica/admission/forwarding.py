@@ -4,11 +4,16 @@ A connection's close is always reported after its last request.
 """
 
 from collections import deque
+from collections.abc import Callable
 
 from raftlock.replica import peer_messages
 from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.connections import Clients
+from raftlock.replica.clients.frames import Frame
 from raftlock.replica.effects import Effects, PeerFrame
-from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.routes import Routes
+from raftlock.replica.scheduler import Scheduler, Stage
+from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
 
@@ -19,39 +24,56 @@ FORGOTTEN_AT_ONCE = 4_000
 class Forwarder:
     """Collects what is sent to the leader at the end of a turn."""
 
-    def __init__(self, *, node_id: NodeId, leadership: Leadership, effects: Effects) -> None:
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        *,
+        node_id: NodeId,
+        leader: Callable[[], NodeId],
+        clients: Clients,
+        routes: Routes,
+        effects: Effects,
+        counters: Counters | None,
+    ) -> None:
+        """`leader` returns the leader if it is reachable, and otherwise NO_NODE."""
         self._node_id = node_id
-        self._leadership = leadership
+        self.leader = leader
+        self._clients = clients
+        self._routes = routes
         self._effects = effects
+        self._counters = counters
         self._frames: list[tuple[int, str, str, bytes]] = []
         self._closed: deque[ClientConnection] = deque()
         """Closed connections, until their last frame is handled."""
-        self.is_behind = False
-        """Whether the last turn had no room to forget all that it could have."""
         self._unreported: list[int] = []
         """Numbers of closed connections that the leader has not been told of."""
+        self._task = scheduler.task(self._send, Stage.COMMANDS)
 
-    def frame(self, origin: ClientConnection, payload: bytes) -> None:
+    def frame(self, origin: ClientConnection, frame: Frame) -> None:
         """Queue a frame of one of this node's clients."""
-        self._frames.append((origin.number, origin.principal, origin.address, payload))
+        if self._counters is not None:
+            self._counters.forwarded += len(frame.requests)
+        self._frames.append((origin.number, origin.principal, origin.address, frame.payload))
+        self._task.wake()
 
     def closed(self, origin: ClientConnection | None) -> None:
         """Record that a connection has closed, unless it was unknown."""
         if origin is not None:
             self._closed.append(origin)
+            self._task.wake()
 
-    def turn(self, leader: NodeId, retired_numbers: list[int]) -> None:
-        """Send everything to `leader`, and empty `retired_numbers`.
+    def leader_lost(self) -> None:
+        """Give up the forwarded requests. The next leader may be the same, and is told so."""
+        self._report(self._clients.leader_lost())
+        self._task.wake()
 
-        Without a leader, closed connections are kept for the next one.
-        """
+    def _send(self, _now_us: int) -> None:
+        """Send everything to the leader. Without one, closed connections are kept for the next."""
+        leader = self.leader()
         if self._frames:
             frame = peer_messages.encode_forward(self._frames)
             self._effects.peer_frames.append(PeerFrame(leader, frame))
             self._frames = []
-        if retired_numbers:
-            self._report(retired_numbers)
-            retired_numbers.clear()
         if self._closed:
             self._forget()
         if self._unreported and leader != NO_NODE:
@@ -60,6 +82,8 @@ class Forwarder:
                 frame = peer_messages.encode_forward_closed(self._unreported)
                 self._effects.peer_frames.append(PeerFrame(leader, frame))
             self._unreported = []
+        if self._closed or self._unreported:
+            self._task.retry()
 
     def _forget(self) -> None:
         # Wait for the last frame. A request that followed the close would recreate the
@@ -71,13 +95,14 @@ class Forwarder:
             if origin.waiting_size:
                 self._closed.append(origin)
             else:
-                left -= self._leadership.routes.forget(origin)
+                left -= self._routes.forget(origin)
                 forgotten = True
                 if origin.local:
                     numbers.append(origin.number)
             if left <= 0:
                 break
-        self.is_behind = forgotten and left <= 0 and bool(self._closed)
+        if forgotten and left <= 0 and self._closed:
+            self._task.wake()
         self._report(numbers)
 
     def _report(self, numbers: list[int]) -> None:

@@ -39,10 +39,9 @@ class Inbox:
         self._arrived: list[tuple[ClientConnection, Frame]] = []
         self._dropped: set[ClientConnection] = set()
         """Connections whose frames are ignored until the end of the turn."""
-        self._turned_us = 0
 
-    def add(self, origin: ClientConnection, payload: bytes) -> None:
-        """Queue a frame."""
+    def add(self, origin: ClientConnection, payload: bytes, since_us: int) -> None:
+        """Queue a frame that has arrived after this time on the lease clock."""
         size = len(payload) + limits.FRAME_KEPT_SIZE
         if not origin.tenant.is_recent:
             self._find_tenant(origin)
@@ -55,7 +54,7 @@ class Inbox:
         self.size += size
         origin.waiting_size += size
         tenant.size += size
-        self._arrived.append((origin, (payload, self._turned_us)))
+        self._arrived.append((origin, (payload, since_us)))
 
     def _find_tenant(self, origin: ClientConnection) -> None:
         tenant = self.tenants.of(origin.principal)
@@ -93,7 +92,6 @@ class Inbox:
         """Date all frames to the election: they precede every deadline of the new leader (L7)."""
         self.release_held_back()
         self._arrived = [(origin, (payload, stamp_us)) for origin, (payload, _) in self._arrived]
-        self._turned_us = stamp_us
 
     def handled_until_us(self, stamp_us: int) -> int:
         """Return the time up to which every frame has been handled."""
@@ -140,7 +138,6 @@ class Inbox:
             self._find_tenant(origin)
         return 0 if origin in self._dropped else handler(origin, payload)
 
-    def end_turn(self, stamp_us: int) -> None:
-        """Record that whatever arrives from now on arrives after `stamp_us`."""
+    def end_turn(self) -> None:
+        """Forget the dropped connections, none of whose frames are left."""
         self._dropped.clear()
-        self._turned_us = stamp_us

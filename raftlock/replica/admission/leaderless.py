@@ -6,7 +6,7 @@ An election usually takes less time than a client's pause between two attempts.
 from collections import OrderedDict, deque
 
 from raftlock.replica.clients.connection import ClientConnection
-from raftlock.replica.clients.frames import ClassifiedFrame
+from raftlock.replica.clients.frames import Frame
 from raftlock_wire.limits import LEADERLESS_MS
 
 
@@ -14,7 +14,7 @@ class PendingForLeader:
     """Frames of this node's own connections, in order."""
 
     def __init__(self) -> None:
-        self._frames: OrderedDict[int, tuple[ClientConnection, ClassifiedFrame]] = OrderedDict()
+        self._frames: OrderedDict[int, tuple[ClientConnection, Frame]] = OrderedDict()
         """By sequence number."""
         self.origins: dict[ClientConnection, deque[int]] = {}
         """The numbers of each connection's frames, so that dropping a connection needs no scan."""
@@ -23,31 +23,31 @@ class PendingForLeader:
         """When a leader was last known, or the time of the first turn."""
         self.expects_leader = False
         """Whether requests are kept: the node is paused, or has only just lost its leader."""
-        self.paused = False
-        """Whether requests are kept even though there is a leader."""
+        self._was_known = True
 
     def __len__(self) -> int:
         return len(self._frames)
 
-    def update(self, now_us: int, *, leader_known: bool) -> None:
-        """Record whether a leader is known now."""
-        if leader_known or not self._known_us:
+    def update(self, now_us: int, *, leader_known: bool, paused: bool) -> None:
+        """Record whether a leader is known now, and whether requests are kept even so."""
+        if leader_known or self._was_known:
             self._known_us = now_us
+        self._was_known = leader_known
         is_recent = now_us < self._known_us + LEADERLESS_MS * 1_000
-        self.expects_leader = is_recent and (self.paused or not leader_known)
+        self.expects_leader = is_recent and (paused or not leader_known)
 
     @property
     def wake_us(self) -> int | None:
         """Return when the frames time out, or None if there are none."""
         return self._known_us + LEADERLESS_MS * 1_000 if self._frames else None
 
-    def keep(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
+    def keep(self, origin: ClientConnection, frame: Frame) -> None:
         """Append a frame."""
         self._last += 1
         self._frames[self._last] = (origin, frame)
         self.origins.setdefault(origin, deque()).append(self._last)
 
-    def take(self) -> tuple[ClientConnection, ClassifiedFrame]:
+    def take(self) -> tuple[ClientConnection, Frame]:
         """Remove and return the first frame."""
         _, (origin, frame) = self._frames.popitem(last=False)
         numbers = self.origins[origin]

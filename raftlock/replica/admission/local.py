@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 
 from raftlock.locks.keys.reads import KeyReads
+from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.admission.refusal_counts import RefusalCounts
 from raftlock.replica.apply.applier import Applier
@@ -31,6 +32,11 @@ from raftlock_wire.requests import (
 )
 
 type StatusReport = Mapping[str, int | str | bool]
+
+
+def is_local(request: Request) -> bool:
+    """Return whether the node that receives a request answers it."""
+    return OPERATIONS[type(request)].route is Route.LOCAL or getattr(request, "stale", False)
 
 
 class LocalRequests:
@@ -70,9 +76,13 @@ class LocalRequests:
         self._report, self._now_us = None, now_us
         self._key_reads.begin_turn()
 
-    def handle(self, origin: ClientConnection, requests: Sequence[Request]) -> set[int]:
-        """Answer or queue the requests that need no leader, and return their ids."""
-        handled: set[int] = set()
+    def closed(self, conn_id: int) -> None:
+        """Close the watches of a connection."""
+        self._watches.connection_closed(conn_id)
+        self._key_watches.connection_closed(conn_id)
+
+    def handle(self, origin: ClientConnection, requests: Sequence[Request]) -> None:
+        """Answer or queue requests for which `is_local` holds."""
         answers: list[Answer] = []
         for request in requests:
             answer: Answer | None
@@ -82,9 +92,9 @@ class LocalRequests:
             elif type(request) is NodeStatus:
                 self._report = self._report or self._status()
                 answer = NamedValues(id=request.id, values=self._report)
-            elif isinstance(request, (Get, Describe, List)) and request.stale:
+            elif isinstance(request, (Get, Describe, List)):
                 answer = self._read_stale(request)
-            elif type(request) is ReadKeys and request.stale:
+            elif type(request) is ReadKeys:
                 answer = self._key_reads.keys(self._applier.table, request)
             elif type(request) is AuditRead:
                 answer = self._audit_queries.ask(origin, request)
@@ -96,19 +106,16 @@ class LocalRequests:
                 self._refusals.refused(origin, [answer])
             elif type(request) is WatchAck:
                 answer = self._watches.acknowledged(origin, request)
-            elif isinstance(request, KeyWatchRequest):
+            else:
+                assert isinstance(request, KeyWatchRequest)
                 answer = self._key_watches.handle(origin, request, self._now_us)
                 self._refusals.refused(origin, [answer])
-            else:
-                continue
-            handled.add(request.id)
             if answer is not None:
                 answers.append(answer)
                 if self._counters is not None and type(request) is not Hello:
                     self._counters.operation(request.code, answer.status)
         if answers:
             self._outbox.answers(origin, answers)
-        return handled
 
     def _read_stale(self, request: Get | Describe | List) -> Answer:
         applier, now_us = self._applier, self._now_us

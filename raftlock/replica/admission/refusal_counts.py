@@ -10,10 +10,14 @@ from collections.abc import Sequence
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
 from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.peer_messages import Refused
+from raftlock.replica.scheduler import Scheduler, Stage
+from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, BadRequest, Forbidden, Overloaded, QuotaExceeded
 from raftlock_wire.ids import NO_NODE, NodeId
@@ -36,28 +40,44 @@ class RefusalCounts:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         node_id: NodeId,
         raft: Raft,
         leadership: Leadership,
         log_writer: LogWriter,
+        clock: LeaseClock,
+        outbox: Outbox,
         effects: Effects,
+        counters: Counters | None,
     ) -> None:
         self._node_id = node_id
         self._raft = raft
         self._leadership = leadership
         self._log_writer = log_writer
+        self._clock = clock
+        self._outbox = outbox
         self._effects = effects
+        self._counters = counters
         self._counts: dict[_Key, int] = {}
         """Counts by (status, reason, principal, host)."""
         self._since_us = 0
         """The wall-clock time of the turn in which the first of them was refused."""
-        self.wake_us: int | None = None
+        self._due_us: int | None = None
         """The monotonic time at which a report is due, or None if there is nothing to report."""
         self._reports: list[tuple[NodeId, int, Sequence[Refused]]] = []
         """Followers' reports that have not been logged yet."""
+        self._task = scheduler.task(self._run, Stage.COMMANDS)
+        leadership.count_refusal = lambda origin, answer: self.refused(origin, [answer])
 
     # Counting
+
+    def refuse(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
+        """Send admission's refusals, and count them."""
+        if self._counters is not None:
+            self._counters.refused(answers)
+        self.refused(origin, answers)
+        self._outbox.answers(origin, answers)
 
     def refused(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
         """Count requests that this node answered without logging them.
@@ -80,25 +100,24 @@ class RefusalCounts:
         length_max = limits.REFUSAL_NAME_MAX
         key = (status, reason[:length_max], origin.principal[:length_max], host[:length_max])
         counts = self._counts
+        if not counts:
+            self._task.wake()
         if key not in counts and len(counts) >= limits.REFUSALS_COUNTED_MAX:
             key = (status, key[1], "", OTHERS)
         counts[key] = counts.get(key, 0) + 1
 
-    def reported(self, peer: NodeId, since_us: int, items: Sequence[Refused]) -> None:
-        """Queue a follower's report."""
-        if len(self._reports) < limits.MEMBERS_MAX:
-            self._reports.append((peer, since_us, items))
+    def reported(
+        self, peer: NodeId, reports: Sequence[tuple[int, Sequence[Refused]]], _now_us: int
+    ) -> None:
+        """Queue a follower's reports."""
+        room = limits.MEMBERS_MAX - len(self._reports)
+        self._reports += [(peer, since_us, items) for since_us, items in reports[:room]]
+        self._task.wake()
 
     # Reporting
 
-    def turn(self, now_us: int, wall_us: int) -> None:
+    def _run(self, now_us: int) -> None:
         """Log the reports that are due, or send this node's report to the leader."""
-        forbidden = self._leadership.forbidden
-        if not (self._counts or self._reports or forbidden):
-            return
-        for origin, answer in forbidden:
-            self.refused(origin, [answer])
-        forbidden.clear()
         leads = self._raft.role is Role.LEADER
         may_log = self._leadership.serving and self._log_writer.room
         if self._reports and (may_log or not leads):
@@ -106,12 +125,16 @@ class RefusalCounts:
             reports, self._reports = self._reports, []
             for node, since_us, items in reports if may_log else ():
                 self._log(node, since_us, items)
-        if not self._counts:
-            return
-        if self.wake_us is None:
-            self._since_us, self.wake_us = wall_us, now_us + EVERY_US
-        if now_us < self.wake_us:
-            return
+        if self._reports:
+            self._task.retry()
+        if self._counts and self._due_us is None:
+            self._since_us, self._due_us = self._clock.wall_us, now_us + EVERY_US
+        if self._due_us is not None and now_us >= self._due_us:
+            self._report(now_us, leads=leads, may_log=may_log)
+        if self._due_us is not None:
+            self._task.wake_at(self._due_us)
+
+    def _report(self, now_us: int, *, leads: bool, may_log: bool) -> None:
         leader = self._raft.leader_id
         if may_log:
             self._log(self._node_id, self._since_us, self._take())
@@ -119,14 +142,14 @@ class RefusalCounts:
             frame = peer_messages.encode_refusals(self._since_us, self._take())
             self._effects.peer_frames.append(PeerFrame(leader, frame))
         else:
-            self.wake_us = now_us + RETRY_US
+            self._due_us = now_us + RETRY_US
 
     def _log(self, node: NodeId, since_us: int, items: Sequence[Refused]) -> None:
         self._leadership.batcher.command(Refusals(0, node, since_us, items))
 
     def _take(self) -> list[Refused]:
         """Return the largest counts, with the rest summed per status and reason, and reset them."""
-        counts, self._counts, self.wake_us = self._counts, {}, None
+        counts, self._counts, self._due_us = self._counts, {}, None
         # Break ties by key, so that the report does not depend on arrival order.
         largest = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
         named = dict(largest[: limits.REFUSALS_NAMED_MAX])

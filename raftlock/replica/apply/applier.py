@@ -2,9 +2,11 @@
 
 from collections import deque
 from collections.abc import Sequence
+from typing import Protocol
 
-from raftlock.locks import LockTable
+from raftlock.locks import Applied, LockTable
 from raftlock.locks.state_machine import Group
+from raftlock.raft import Raft
 from raftlock.replica.apply.deferred_free import DeferredFree
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.log_writer import LogWriter
@@ -12,13 +14,13 @@ from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
+from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.members.membership import Members
-from raftlock.replica.watches.journal import Journal
+from raftlock.replica.scheduler import Scheduler, Stage, wake_nobody
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index
 from raftlock_wire.invariant import check
-from raftlock_wire.keys import KeyEvent
 
 APPLY_COMMANDS_MAX = 500
 """A turn starts no further entry after this many commands, steps or names. The node must keep
@@ -27,6 +29,8 @@ KEY_WORK_A_COMMAND = 20
 """This much work on keys counts as one more command. It also bounds the bytes of a turn's answers."""
 APPLY_ENTRIES_MAX = 32
 """The same for entries, each of which has a fixed cost of some dozens of commands."""
+LONG_TURN_COMMANDS = 256
+"""After this many commands, maintenance runs at once, so that it keeps up on a machine of any speed."""
 FAR_BEHIND = 64
 CATCH_UP_FACTOR = 4
 """With more than FAR_BEHIND entries to apply, a turn applies this many times as much. Until the
@@ -50,21 +54,33 @@ the GIL otherwise, and the leader waits for that write. The bound is needed beca
 always has a write in progress."""
 
 
+class Observer(Protocol):
+    """A component that follows the changes of the table."""
+
+    def applied(self, entry: Entry, applied: Applied) -> None:
+        """Follow an entry."""
+
+    def installed(self, index: int) -> None:
+        """Continue after a snapshot, of whose entries nothing is known."""
+
+
 class Applier:
     """Applies what is committed, in order, each entry once."""
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         table: LockTable,
         applied_index: Index,
+        raft: Raft,
+        clock: LeaseClock,
         proposer: Proposer,
         log_writer: LogWriter,
         leadership: Leadership,
         members: Members,
         snapshots: Snapshots,
         recorder: AuditRecorder,
-        journal: Journal,
         effects: Effects,
         counters: Counters | None,
     ) -> None:
@@ -73,32 +89,33 @@ class Applier:
         self._heard = (Index(0), 0)
         """What the leader had committed, and when this node heard of it."""
         self._fresh_us = 0
-        self._ticked_us = 0
         self._passed_us = 0
         """When the leader had last committed what was not durable here."""
+        self._raft = raft
+        self._clock = clock
         self._proposer = proposer
         self._log_writer = log_writer
         self._leadership = leadership
         self._members = members
         self._snapshots = snapshots
         self._recorder = recorder
-        self._journal = journal
         self._effects = effects
         self._counters = counters
         self.entries: deque[Entry] = deque()
         """Committed, and to be applied in this order."""
         self.deferred_free = DeferredFree()
-        self.commands_in_turn = 0
-        """Applied since the last `tick`."""
+        self.observers: list[Observer] = []
+        self.is_awaited = False
+        """Whether a client of this node waits for entries to be applied, so that none may gather."""
+        self.unmaintained_count = 0
+        """The commands that were applied since maintenance last ran."""
+        self.wake_maintenance = wake_nobody
         self.paused = False
         """Whether deferred maintenance runs first."""
-        self.key_events: list[KeyEvent] | None = None
-        """The changes that the watches of keys have not taken yet. None while there is no watch."""
-        self._rests_until_us: int | None = None
-        self._gathers_until_us: int | None = None
-        self._yields_until_us: int | None = None
-        self._was_large = False
-        """Whether the last entry that was applied is one after which the next ones gather."""
+        self._rests_until_us = self._gathers_until_us = self._yields_until_us = 0
+        self._busy_since_us: int | None = None
+        """When the last turn began, if it left many entries unapplied."""
+        self._task = scheduler.task(self._run, Stage.APPLY)
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -127,7 +144,8 @@ class Applier:
         self.table = table
         self.applied_index = index
         self.entries.clear()
-        self._journal.installed(index)
+        for observer in self.observers:
+            observer.installed(index)
 
     @property
     def _is_far_behind(self) -> bool:
@@ -135,64 +153,57 @@ class Applier:
 
     def leader_lost(self, now_us: int) -> None:
         """Handle the loss of a link to the leader."""
-        if self._is_far_behind and self._rests_until_us is None:
+        if self._is_far_behind and now_us >= self._rests_until_us:
             self._rests_until_us = now_us + REST_US
 
-    def tick(self, now_us: int) -> None:
-        """Start or end the pauses of apply. A leader has none."""
-        has_applied, self.commands_in_turn = self.commands_in_turn > 0, 0
-        took_us, self._ticked_us = now_us - self._ticked_us, now_us
-        if self._leadership.serves_from is not None:
-            self._rests_until_us = self._gathers_until_us = self._yields_until_us = None
+    def committed(self, entries: Sequence[Entry]) -> None:
+        """Queue entries that Raft has committed."""
+        self.entries += entries
+        self._task.wake()
+
+    def maintained(self, *, has_more: bool) -> None:
+        """Note that maintenance has run. While it `has_more` that was deferred, apply pauses."""
+        if self.paused and not has_more:
+            self._task.wake()
+        self.paused, self.unmaintained_count = has_more, 0
+
+    def _run(self, now_us: int) -> None:
+        if not self.entries:
             return
-        if self._rests_until_us is not None and now_us >= self._rests_until_us:
-            self._rests_until_us = None
-        if self._yields_until_us is not None and now_us >= self._yields_until_us:
-            self._yields_until_us = None
-        if has_applied and self._is_far_behind and now_us - self._passed_us >= AWAITED_AFTER_US:
-            self._yields_until_us = now_us + min(took_us, YIELD_US)
-        if self.key_events is not None:
-            self._gathers_until_us = None
-        elif self._gathers_until_us is not None:
+        if self._leadership.serves_from is None and (until_us := self._pause_until_us(now_us)):
+            self._task.wake_at(until_us)
+        elif not self.paused and self._recorder.has_room:
+            self._apply(now_us)
+            if self.entries:
+                self._task.wake()
+            return
+        self._task.retry()
+
+    def _pause_until_us(self, now_us: int) -> int:
+        """Return until when a follower leaves its entries unapplied, or 0 if it applies them now."""
+        since_us, self._busy_since_us = self._busy_since_us, None
+        if since_us is not None and now_us - self._passed_us >= AWAITED_AFTER_US:
+            self._yields_until_us = now_us + min(now_us - since_us, YIELD_US)
+        if now_us < self._rests_until_us:
+            return self._rests_until_us
+        if self._gathers_until_us and not self.is_awaited:
             size = sum([len(entry.data) for entry in self.entries])
-            if now_us >= self._gathers_until_us or size >= GATHER_SIZE:
-                self._gathers_until_us, self._yields_until_us = None, now_us + YIELD_US
-        elif self._was_large and not self.entries:
-            self._was_large = False
-            self._gathers_until_us = now_us + GATHER_US
+            if now_us < self._gathers_until_us and size < GATHER_SIZE:
+                return self._gathers_until_us
+            self._yields_until_us = min(now_us, self._gathers_until_us) + YIELD_US
+        self._gathers_until_us = 0
+        is_writing = self._log_writer.since_us is not None
+        return self._yields_until_us if is_writing and now_us < self._yields_until_us else 0
 
-    @property
-    def wake_us(self) -> int | None:
-        """Return when the current pause of apply ends, or None if there is none."""
-        yields_until_us = None if self._log_writer.since_us is None else self._yields_until_us
-        gathers_until_us = self._gathers_until_us if self.key_events is None else None
-        return self._rests_until_us or gathers_until_us or yields_until_us
-
-    @property
-    def _may_apply(self) -> bool:
-        return not self.paused and self.wake_us is None and self._recorder.has_room
-
-    @property
-    def wants_turn(self) -> bool:
-        """Return whether more could be applied, or freed, at once."""
-        return (bool(self.entries) and self._may_apply) or bool(self.deferred_free.parts)
-
-    def maintain(self) -> None:
-        """Do a slice of the work on the table's name index, and of freeing replaced containers."""
-        self.table.index.maintain()
-        if self.deferred_free.parts:
-            self.deferred_free.free()
-
-    def apply(self, stamp_us: int) -> None:
-        """Apply what is committed, as much of it as one turn may, and let the leader answer it."""
+    def _apply(self, now_us: int) -> None:
+        """Apply as much as one turn may, and let the leader answer it."""
         leadership = self._leadership
-        commands, most = 0, APPLY_COMMANDS_MAX
-        if self._is_far_behind and not leadership.serving:
+        commands, count, most = 0, 0, APPLY_COMMANDS_MAX
+        if not leadership.serving and self._is_far_behind:
             most *= CATCH_UP_FACTOR
-        last_index = self.applied_index + APPLY_ENTRIES_MAX
-        while (
-            self.entries and commands < most and self.applied_index < last_index and self._may_apply
-        ):
+        for _ in range(min(len(self.entries), APPLY_ENTRIES_MAX)):
+            if commands >= most or (commands and not self._recorder.has_room):
+                break
             entry = self.entries.popleft()
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposer.applied(entry.index)
@@ -212,20 +223,26 @@ class Applier:
             self._snapshots.applied(entry)
             count = sum(map(len, groups)) - 2 * len(groups)
             self._recorder.applied(entry, applied, commands=count, version=version)
-            if applied.transitions:
-                self._journal.applied(entry.index, entry.wall_us, applied.transitions)
-            if self.key_events is not None:
-                self.key_events += applied.key_events
+            for observer in self.observers:
+                observer.applied(entry, applied)
             work = max(count, applied.steps, applied.names)
             commands += 1 + work + applied.key_work // KEY_WORK_A_COMMAND
-            self._was_large = count >= GATHER_FROM
             if self._counters is not None:
                 self._counters.applied(entry.index)
             if leadership.serving:
-                leadership.applied(self.table, batch, applied, stamp_us)
+                leadership.applied(self.table, batch, applied, self._clock.stamp_us)
+                self._proposer.follow(self.table, applied, now_us)
             elif entry.index == leadership.serves_from:
                 leadership.serve(self.table)
+                self.wake_maintenance()
                 self._effects.notice("serving", term=entry.term)
             if entry.kind is EntryKind.MEMBERSHIP:
                 self._members.applied(entry)
-        self.commands_in_turn += commands
+        self._raft.applied(self.applied_index)
+        self.unmaintained_count += commands
+        if self.unmaintained_count >= LONG_TURN_COMMANDS:
+            self.wake_maintenance()
+        if not self.entries:
+            self._gathers_until_us = now_us + GATHER_US if count >= GATHER_FROM else 0
+        elif self._is_far_behind:
+            self._busy_since_us = now_us

@@ -4,10 +4,12 @@ from typing import Any
 
 from raftlock.raft import Raft
 from raftlock.replica.apply.applier import Applier
+from raftlock.replica.apply.maintenance import Maintenance
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects
+from raftlock.replica.jobs.audit import AuditJob
 from raftlock.replica.jobs.disk import (
     CompactJob,
     InstallJob,
@@ -19,30 +21,40 @@ from raftlock.replica.jobs.disk import (
     StoreChunkJob,
     WriteJob,
 )
+from raftlock.replica.members.audit_copies import AuditCopies
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import NodeId
 
 
 class Completions:
-    """Buffers completed disk jobs, in order, until the next turn."""
+    """Buffers completed disk and audit jobs, in order, until the next turn."""
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         raft: Raft,
         log_writer: LogWriter,
         applier: Applier,
+        maintenance: Maintenance,
         recorder: AuditRecorder,
+        audit_copies: AuditCopies,
         snapshots: Snapshots,
         effects: Effects,
     ) -> None:
         self._raft = raft
         self._log_writer = log_writer
         self._applier = applier
+        self._maintenance = maintenance
         self._recorder = recorder
+        self._audit_copies = audit_copies
         self._snapshots = snapshots
         self._effects = effects
-        self.pending: list[tuple[Job, Any]] = []
+        self._pending: list[tuple[Job, Any]] = []
+        self._pending_audit: list[tuple[AuditJob, Any]] = []
+        self._audit_task = scheduler.task(self._run_audit, Stage.DISK)
+        self._task = scheduler.task(self._run, Stage.DISK)
         self._wanted: dict[NodeId, ReadChunkJob] = {}
         """The most recently requested chunk of each peer that has a read in flight."""
 
@@ -57,11 +69,22 @@ class Completions:
 
     def add(self, job: Job, result: Any) -> None:
         """Queue a completed job."""
-        self.pending.append((job, result))
+        self._pending.append((job, result))
+        self._task.wake()
 
-    def turn(self, now_us: int) -> None:
-        """Handle all queued results."""
-        pending, self.pending = self.pending, []
+    def add_audit(self, job: AuditJob, result: Any) -> None:
+        """Queue a completed audit job."""
+        self._pending_audit.append((job, result))
+        self._audit_task.wake()
+
+    def _run_audit(self, _now_us: int) -> None:
+        pending, self._pending_audit = self._pending_audit, []
+        for job, result in pending:
+            self._effects.notices += self._recorder.take_back(job, result)
+        self._maintenance.wake()
+
+    def _run(self, now_us: int) -> None:
+        pending, self._pending = self._pending, []
         for job, result in pending:
             match job:
                 case WriteJob():
@@ -91,7 +114,8 @@ class Completions:
                     self._log_writer.prepare()
                 case SaveSnapshotJob():
                     self._part_saved(job, result)
-        self._log_writer.let_go()
+            if type(job) is not WriteJob:
+                self._maintenance.wake()
 
     def _chunk_read(self, job: ReadChunkJob, data: bytes | None) -> None:
         peer, meta, offset, _ = job
@@ -111,8 +135,10 @@ class Completions:
             return
         self._applier.installed(loaded.table, meta.index)
         self._recorder.installed(meta.index, loaded.audit_state)
+        self._audit_copies.wake()
         self._snapshots.installed(meta)
         self._raft.snapshot_installed(meta)
+        self._raft.applied(meta.index)
         self._effects.notice("snapshot_installed", index=meta.index)
 
     def _part_saved(self, job: SaveSnapshotJob, meta: SnapshotMeta | None) -> None:

@@ -4,13 +4,16 @@ One page is read at a time. The queue is bounded, both in total and per connecti
 """
 
 from collections import deque
+from collections.abc import Callable
 
+from raftlock.locks import LockTable
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.frames import overloaded
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.effects import Effects
 from raftlock.replica.jobs.queries import RecordsJob, RecordsRead
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.answers import Answer
 from raftlock_wire.limits import AUDIT_READS_MAX, AUDIT_READS_PER_CONNECTION_MAX
@@ -21,8 +24,16 @@ class AuditQueries:
     """Queues AUDIT_READ requests and sends their answers."""
 
     def __init__(
-        self, *, clients: Clients, outbox: Outbox, effects: Effects, counters: Counters | None
+        self,
+        scheduler: Scheduler,
+        *,
+        table: Callable[[], LockTable],
+        clients: Clients,
+        outbox: Outbox,
+        effects: Effects,
+        counters: Counters | None,
     ) -> None:
+        self._table = table
         self._clients = clients
         self._outbox = outbox
         self._effects = effects
@@ -36,6 +47,7 @@ class AuditQueries:
         """Records sent since the process started."""
         self.scanned = 0
         """Bytes of entries and results scanned to find them."""
+        self._task = scheduler.task(self._run, Stage.BACKGROUND)
 
     def __len__(self) -> int:
         return len(self._queue) + (self._in_flight is not None)
@@ -47,13 +59,15 @@ class AuditQueries:
             return overloaded(request.id)
         self._waiting[origin] = own + 1
         self._queue.append((origin, request))
+        self._task.wake()
         return None
 
     def done(self, read: RecordsRead) -> None:
         """Accept the result of the read in flight."""
         self._read = read
+        self._task.wake()
 
-    def turn(self, applied_index: int) -> None:
+    def _run(self, _now_us: int) -> None:
         """Send the page that was read, if any, and start the next read."""
         read, self._read = self._read, None
         if read is not None and self._in_flight is not None:
@@ -72,4 +86,5 @@ class AuditQueries:
             if origin.conn_id in self._clients.local:
                 self._in_flight = (origin, request)
                 cycles = origin.limited_rights is None
-                self._effects.record_jobs.append(RecordsJob(request, applied_index, cycles))
+                job = RecordsJob(request, self._table().applied_index, cycles)
+                self._effects.record_jobs.append(job)

@@ -6,9 +6,10 @@ from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS
 from raftlock.replica.access.authorization import Rights
 from raftlock.replica.access.principals import TokenVerdict
+from raftlock.replica.clients.frames import Refused
 from raftlock.replica.tenants.tenants import Tenant
 from raftlock_wire import limits
-from raftlock_wire.answers import Answer, QuotaExceeded
+from raftlock_wire.answers import QuotaExceeded
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import CLIENT_WAITING_SIZE_MAX, REQUESTS_PER_CONNECTION_MAX
@@ -80,8 +81,8 @@ class ClientConnection:
         """The sessions that it may name. Only the node that serves it knows them (R6)."""
         self.opening: set[int] = set()
         """The ids of unanswered requests that attach a session if they succeed."""
-        self.outstanding: dict[int, None] = {}
-        """The ids of unanswered forwarded requests, in order (R7)."""
+        self.outstanding: dict[int, type[Request]] = {}
+        """The type of each unanswered forwarded request by its id, in order (R7)."""
         self.in_flight = 0
         """Unanswered requests."""
         self.leases_in_flight = 0
@@ -102,9 +103,9 @@ class ClientConnection:
         tenant.size += self.waiting_size
         self.tenant = tenant
 
-    def reserve_sessions(self, requests: Iterable[Request], table: LockTable) -> list[Answer]:
+    def reserve_sessions(self, requests: Iterable[Request], table: LockTable) -> Refused:
         """Record the requests that will attach a session, and refuse those beyond the limit."""
-        refused: list[Answer] = []
+        refused: Refused = []
         most, quota = limits.SESSIONS_PER_CONNECTION_MAX, "sessions_per_connection"
         for request in requests:
             if OPERATIONS[type(request)].attaches:
@@ -115,7 +116,7 @@ class ClientConnection:
                     self.opening.add(request.id)
                 else:
                     refusal = QuotaExceeded(id=request.id, final=False, quota=quota, limit=most)
-                    refused.append(refusal)
+                    refused.append((request, refusal))
         return refused
 
     def _detach_ended(self, table: LockTable) -> None:

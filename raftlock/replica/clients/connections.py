@@ -9,9 +9,11 @@ from raftlock.replica.access.authorization import Access, Rights, digest_of
 from raftlock.replica.access.principals import TokenVerdict
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.decode import Malformed, Message
-from raftlock.replica.clients.frames import bad_request
+from raftlock.replica.clients.frames import Frame, Refused, bad_request
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.clients.relay import Array, relay
+from raftlock.replica.effects import Effects
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.replica.shards import client_map
 from raftlock_wire import limits
 from raftlock_wire.answers import (
@@ -29,7 +31,7 @@ from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Membership
 from raftlock_wire.messages import TOKEN_EXPIRES_IN
 from raftlock_wire.own import pack_own
-from raftlock_wire.requests import Hello, Request
+from raftlock_wire.requests import Hello
 from raftlock_wire.status import Status
 
 RENUMBERED_FROM = 1 << 52
@@ -43,10 +45,19 @@ UNKNOWN_KEY = "the API key is not in the access file"
 class Clients:
     """All connections whose requests reach this node, directly or through a follower."""
 
-    def __init__(self, *, node_id: NodeId, cluster_id: str, outbox: Outbox) -> None:
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        *,
+        node_id: NodeId,
+        cluster_id: str,
+        outbox: Outbox,
+        effects: Effects,
+    ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._outbox = outbox
+        self._effects = effects
         self.local: dict[int, ClientConnection] = {}
         self.paused: dict[int, ClientConnection] = {}
         """Local connections that are not read from, because too much is queued or unanswered."""
@@ -56,14 +67,12 @@ class Clients:
         """Connections whose requests are forwarded under a number other than their id."""
         self._last_number = 0
         """The last such number, or 0 before the first connection."""
-        self.retired_numbers: list[int] = []
-        """Retired numbers that the leader has not been told of. It may be the same leader."""
         self.untold: list[ClientConnection] = []
         """Local connections that are yet to be sent ROUTES_LOST, the next one last."""
-        self.leader_id = NO_NODE
-        """The reachable leader, to which requests are forwarded."""
         self.access: Access | None = None
         """The access rules, or None if everything is allowed."""
+        self._telling = scheduler.task(self._tell_routes_lost, Stage.BACKGROUND)
+        self._resuming = scheduler.task(self._resume, Stage.OUTPUT)
 
     def opened(
         self,
@@ -84,12 +93,18 @@ class Clients:
         origin.gateway = gateway
         origin.proxied = proxied
 
-    def resume(self) -> list[int]:
-        """Unpause the connections that can take input again, and return their ids."""
+    def pause(self, origin: ClientConnection) -> None:
+        """Note that a connection is not read from, until it can take input again."""
+        self.paused[origin.conn_id] = origin
+        self._resuming.retry()
+
+    def _resume(self, _now_us: int) -> None:
         resumed = [conn_id for conn_id, origin in self.paused.items() if origin.wants_input]
         for conn_id in resumed:
             del self.paused[conn_id]
-        return resumed
+        self._effects.client_resumes += resumed
+        if self.paused:
+            self._resuming.retry()
 
     def closed(self, conn_id: int) -> ClientConnection | None:
         """Forget a connection. A lost connection alone ends no lock (guarantee 7)."""
@@ -204,25 +219,42 @@ class Clients:
         """Return whether a forwarded request is unanswered."""
         return bool(self._forwarding)
 
-    def forwarded(self, origin: ClientConnection, requests: Sequence[Request]) -> None:
-        """Record requests that were forwarded to the leader."""
-        for request in requests:
-            origin.outstanding[request.id] = None
+    def forwarding(self, origin: ClientConnection, frame: Frame) -> Refused:
+        """Record the requests that go to the leader, and refuse those that reuse an unanswered id.
+
+        The leader's answers are plain arrays, which `relay` interprets by the request of their id. If
+        an acquire's were taken for an OPEN_SESSION's, a client could attach a session without its nonce.
+        """
+        outstanding = origin.outstanding
+        refused: Refused = []
+        for request in frame.requests:
+            if request.id in outstanding:
+                problem = f"{request.id} is already the id of an unanswered request"
+                refused.append((request, bad_request(request.id, "request_id", problem)))
+            else:
+                outstanding[request.id] = type(request)
         # A client that has closed since its request needs no answer.
         if origin.conn_id in self.local:
             self._forwarding[origin.conn_id] = origin
+        return refused
 
-    def result(self, number: int, messages: Sequence[Array]) -> None:
-        """Relay the leader's answers and events to a connection."""
-        origin = self._renumbered.get(number) or self.local.get(number)
-        if origin is None or origin.number != number:
-            return
-        relay(self._outbox, origin, messages)
-        if not origin.outstanding:
-            self._forwarding.pop(origin.conn_id, None)
+    def results(
+        self, _leader: NodeId, results: Sequence[tuple[int, Sequence[Array]]], _now_us: int
+    ) -> None:
+        """Relay the leader's answers and events to the connections with these numbers."""
+        for number, messages in results:
+            origin = self._renumbered.get(number) or self.local.get(number)
+            if origin is not None and origin.number == number:
+                relay(self._outbox, origin, messages)
+                if not origin.outstanding:
+                    self._forwarding.pop(origin.conn_id, None)
 
-    def leader_lost(self) -> None:
-        """Answer UNKNOWN to all forwarded requests, and announce ROUTES_LOST (R6, R7)."""
+    def leader_lost(self) -> list[int]:
+        """Answer UNKNOWN to all forwarded requests, and announce ROUTES_LOST (R6, R7).
+
+        Return the numbers that this has retired.
+        """
+        retired = [origin.number for origin in self._forwarding.values()]
         for origin in self._forwarding.values():
             answers = [Unknown(id=request_id) for request_id in origin.outstanding]
             origin.outstanding.clear()
@@ -230,14 +262,17 @@ class Clients:
             self._renumber(origin)
         self._forwarding.clear()
         self.untold = list(reversed(self.local.values()))
-        self.tell_routes_lost()
+        self._telling.wake()
+        return retired
 
-    def tell_routes_lost(self) -> None:
+    def _tell_routes_lost(self, _now_us: int) -> None:
         """Send ROUTES_LOST to the next connections. It only hastens their keep-alives, so it may be late."""
         for _ in range(min(TOLD_AT_ONCE, len(self.untold))):
             origin = self.untold.pop()
             if origin.attached and origin.conn_id in self.local:
                 self._outbox.event(origin, RoutesLost())
+        if self.untold:
+            self._telling.wake()
 
     def _renumber(self, origin: ClientConnection) -> None:
         """Forward a connection's later requests under a new number.
@@ -245,7 +280,6 @@ class Clients:
         The client may reuse the ids that were answered UNKNOWN. A late result would then answer the
         wrong request, and the client would hold one lock with the token of another.
         """
-        self.retired_numbers.append(origin.number)
         self._renumbered.pop(origin.number, None)
         self._last_number += 1
         origin.number = self._last_number

@@ -5,7 +5,6 @@ frame again, because that one words the errors and tells a bad frame from a bad 
 """
 
 from collections.abc import Callable, Container, Sequence
-from operator import attrgetter
 from typing import Annotated, Any, NamedTuple, Union
 
 from msgspec import DecodeError, Meta
@@ -41,8 +40,6 @@ def _decoder(kinds: Sequence[type[Request]]) -> Callable[[bytes], Any]:
 _SENT = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
 _decode = _decoder([kind for kind in _SENT if not issubclass(kind, KeyRequest)])
 _decode_with_keys = _decoder(_SENT)
-_PLAIN_CODES = frozenset(kind.code for kind, op in OPERATIONS.items() if op.plain)
-_code = attrgetter("code")
 
 
 def decode_frame(
@@ -67,8 +64,6 @@ def decode_frame(
             messages = _decode_strictly(payload)
     except DecodeError, UnicodeDecodeError, RecursionError, BadField:
         messages = _decode_strictly(payload)
-    if len(messages) > 1 and not _PLAIN_CODES.issuperset(map(_code, messages)):
-        return _with_unique_ids(messages)
     return messages
 
 
@@ -90,20 +85,3 @@ def _validated(value: Any) -> Message:
 
 def _number(value: Any) -> int:
     return value if type(value) is int and 0 < value <= limits.NUMBER_MAX else 0
-
-
-def _with_unique_ids(messages: Sequence[Message]) -> list[Message]:
-    """Refuse each request that has the id of an earlier one.
-
-    Requests that this node answers itself are removed from their frame by id, which would take the
-    other one out unanswered.
-    """
-    seen: set[int] = set()
-    unique = list(messages)
-    for position, message in enumerate(messages):
-        if type(message) is not Malformed:
-            if message.id in seen:
-                problem = f"{message.id} is already the id of another request in this frame"
-                unique[position] = Malformed(message.code, message.id, "request_id", problem)
-            seen.add(message.id)
-    return unique

@@ -1,13 +1,9 @@
-"""Divides a decoded frame into logged, unlogged and refused requests.
+"""A decoded client frame, and the refusals that all checks share."""
 
-These checks need neither the lock table nor the log.
-"""
-
-from collections.abc import Container, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from raftlock.locks.operations import OPERATIONS, Route
+from raftlock.locks.operations import OPERATIONS, Operation, Route
 from raftlock.replica.clients.decode import Message
 from raftlock.replica.clients.key_writes import classify_write
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
@@ -23,116 +19,98 @@ RETRY_MS = 50
 AUDIT_RETRY_MS = 1_000
 
 _LOG = Route.LOG
+_WEIGHED = (AcquireClaims, WriteKeys)
+
+type Refused = list[tuple[Message, Answer]]
+"""Requests that a check has refused, each with its answer."""
 
 
-@dataclass(slots=True)
-class ClassifiedFrame:
-    """The requests of one frame that have not been answered yet."""
+class Frame:
+    """The requests of one frame that have not been answered yet.
 
-    payload: bytes
-    """A frame of `requests`, each in the client's own encoding."""
-    requests: Sequence[Request]
-    logged: list[Request]
-    """Those that are appended to the log as they are."""
-    unlogged: list[Request]
-    sheddable: int
-    """How many of `logged` are sheddable. Each counts with its weight."""
-    extra_weight: int
-    """What `logged` weighs beyond one each. An acquire weighs its names, and a key write its size."""
-    sessions: list[int]
-    """The sessions that its acquires keep alive."""
-    plain: bool
-    """Whether every request is of a plain operation."""
+    Checks `drop` requests. Until `repack`, all other attributes still count those.
+    """
+
+    __slots__ = (
+        "_decoded",
+        "extra_weight",
+        "extra_work",
+        "kinds",
+        "logged",
+        "payload",
+        "requests",
+        "reservations",
+        "sessions",
+        "sheddable",
+        "unlogged",
+    )
+
+    def __init__(self, payload: bytes, messages: Sequence[Message]) -> None:
+        self.payload = payload
+        """A frame of the requests, each in the client's own encoding."""
+        # The operation says which fields a request has, which a type checker cannot follow.
+        self.requests: Sequence[Any] = messages
+        self.reservations: Sequence[Callable[[], None]] = ()
+        """Each ends a reservation of the principal's quota."""
+        self.extra_work = 0
+        """What checks have found it to cost the turn, beyond its number of requests."""
+        self._classify()
+
+    def _classify(self) -> None:
+        self._decoded = self.requests
+        self.kinds: set[type] = set(map(type, self.requests))
+        self.logged: list[Request] = []
+        """Those that are appended to the log as they are."""
+        self.unlogged: list[Request] = []
+        self.sessions: list[int] = []
+        """The sessions that its acquires keep alive."""
+        sheddable = extra_weight = session = 0
+        for request in self.requests:
+            operation, weight = OPERATIONS.get(type(request)), 1
+            if type(request) in _WEIGHED:
+                operation, weight = weigh_request(request)
+                extra_weight += weight - 1
+            if operation is None:
+                continue
+            (self.logged if operation.route is _LOG else self.unlogged).append(request)
+            if operation.sheddable and operation.route is _LOG:
+                sheddable += weight
+            if operation.acquires and request.session != session:
+                session = request.session
+                self.sessions.append(session)
+        self.sheddable = sheddable
+        """How many of `logged` are sheddable. Each counts with its weight."""
+        self.extra_weight = extra_weight
+        """What `logged` weighs beyond one each."""
+
+    def drop(self, requests: Iterable[Message]) -> None:
+        """Remove these very requests. Others with the same id stay."""
+        dropped = set(map(id, requests))
+        self.requests = [request for request in self.requests if id(request) not in dropped]
+
+    def repack(self) -> None:
+        """Bring the payload and the totals up to date with what was dropped."""
+        if self.requests is not self._decoded:
+            self.payload = array_header(len(self.requests)) + self._encodings(self.requests)
+            self._classify()
 
     def encode_logged(self) -> bytes:
         """Return the client's encodings of `logged`, concatenated."""
-        if not self.unlogged:
-            return self.payload[array_body_offset(self.payload) :]
-        pairs = zip(split_array(self.payload), self.requests, strict=True)
-        return b"".join([part for part, one in pairs if OPERATIONS[type(one)].route is _LOG])
+        if self.unlogged:
+            return self._encodings(self.logged)
+        return self.payload[array_body_offset(self.payload) :]
 
-    def without(self, request_ids: Container[int]) -> ClassifiedFrame:
-        """Return the frame without the requests that have these ids."""
-        removed = {at for at, request in enumerate(self.requests) if request.id in request_ids}
-        payload, requests = _remove(self.payload, self.requests, removed)
-        frame, _ = classify(payload, requests, None, self.sheddable + 1, QUEUE_FULL)
-        return frame
+    def _encodings(self, requests: Sequence[Request]) -> bytes:
+        wanted = set(map(id, requests))
+        pairs = zip(split_array(self.payload), self._decoded, strict=True) if wanted else ()
+        return b"".join([part for part, request in pairs if id(request) in wanted])
 
 
-def classify(
-    payload: bytes,
-    messages: Sequence[Message],
-    attached: Container[int] | None,
-    room: int,
-    shortage: str,
-) -> tuple[ClassifiedFrame, list[Answer]]:
-    """Return the accepted requests of a frame, and the answers to the others.
-
-    `attached` holds the connection's sessions, or is None if a follower has checked them. At most
-    `room` sheddable requests are accepted. `shortage` names what is scarce, as OVERLOADED reports it.
-    """
-    logged: list[Request] = []
-    unlogged: list[Request] = []
-    sessions: list[int] = []
-    refused: dict[int, Answer] = {}
-    sheddable = extra_weight = session = 0
-    plain = True
-    # The operation says which fields a request has, which a type checker cannot follow.
-    requests: Sequence[Any] = messages
-    for request in requests:
-        operation, weight = OPERATIONS.get(type(request)), 1
-        if type(request) is AcquireClaims:
-            weight = len(request.claims)
-        elif type(request) is WriteKeys:
-            operation, weight = classify_write(request)
-        refusal: Answer
-        if operation is None:
-            refusal = bad_request(request.id, request.field, request.problem)
-        elif operation.in_session and attached is not None and request.session not in attached:
-            problem = f"{request.session} is not attached on this connection"
-            refusal = bad_request(request.id, "session", problem)
-        elif shortage == AUDIT_FULL and (operation.acquires or operation.grows):
-            refusal = overloaded(request.id, AUDIT_FULL, AUDIT_RETRY_MS)
-        elif (
-            operation.sheddable
-            and sheddable >= room
-            # A full disk stops no read.
-            and (shortage != DISK_FULL or operation.route is _LOG)
-        ):
-            refusal = overloaded(request.id, DISK_FULL if shortage == DISK_FULL else QUEUE_FULL)
-        else:
-            if operation.route is _LOG:
-                logged.append(request)
-                if operation.sheddable:
-                    sheddable += weight
-                if weight > 1:
-                    extra_weight += weight - 1
-                if operation.acquires and request.session != session:
-                    session = request.session
-                    sessions.append(session)
-            else:
-                unlogged.append(request)
-            plain = plain and operation.plain
-            continue
-        refused[len(logged) + len(unlogged) + len(refused)] = refusal
-    answers: list[Answer] = []
-    if refused:
-        payload, requests = _remove(payload, requests, refused)
-        answers += refused.values()
-    frame = ClassifiedFrame(
-        payload, requests, logged, unlogged, sheddable, extra_weight, sessions, plain
-    )
-    return frame, answers
-
-
-def _remove(
-    payload: bytes, messages: Sequence[Any], positions: Container[int]
-) -> tuple[bytes, list[Request]]:
-    """Return a frame and its requests, without the messages at these positions."""
-    kept = [at for at in range(len(messages)) if at not in positions]
-    parts = split_array(payload) if kept else []
-    payload = array_header(len(kept)) + b"".join([parts[at] for at in kept])
-    return payload, [messages[at] for at in kept]
+def weigh_request(request: Request) -> tuple[Operation, int]:
+    """Return the row that applies to a request, and its weight: an acquire's names, a write's size."""
+    if type(request) is WriteKeys:
+        return classify_write(request)
+    return OPERATIONS[type(request)], len(request.claims) if type(request) is AcquireClaims else 1
 
 
 def page_rows(request: Request) -> int:

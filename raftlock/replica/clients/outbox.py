@@ -11,6 +11,7 @@ from raftlock.replica.access.concealing import conceal, conceal_cycle, conceal_e
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.peer_messages import encode_forward_result
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.answers import Answer, Deadlocked, SessionEndedEvent, SessionOpened, Unknown
 from raftlock_wire.codec import array_body_offset, array_header
 from raftlock_wire.ids import NodeId
@@ -25,7 +26,13 @@ SMALL_ANSWER_SIZE = 1 << 10
 class Outbox:
     """What is sent to clients at the end of the turn."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, scheduler: Scheduler, effects: Effects, *, leader: Callable[[], NodeId]
+    ) -> None:
+        """`leader` returns the node that each frame names as the leader."""
+        self._effects = effects
+        self._leader = leader
+        self._task = scheduler.task(self.flush, Stage.OUTPUT)
         self._messages: defaultdict[ClientConnection, list[object]] = defaultdict(list)
         self._pages: list[tuple[ClientConnection, bytes]] = []
         self.unread_size: Callable[[int], int] = lambda _: 0
@@ -39,6 +46,7 @@ class Outbox:
         else:
             origin.in_flight -= len(answers)
             self._messages[origin] += answers
+            self._task.wake()
 
     def screened_answers(self, origin: ClientConnection, answers: Sequence[object]) -> None:
         """Add answers that have passed through `screen`, or have no need to."""
@@ -46,6 +54,7 @@ class Outbox:
         if origin.concealed and not origin.in_flight:
             origin.concealed.clear()
         self._messages[origin] += answers
+        self._task.wake()
 
     def page(self, origin: ClientConnection, encoded: bytes) -> None:
         """Add an encoded array of one large answer, which must have nothing to conceal."""
@@ -53,6 +62,7 @@ class Outbox:
         if not origin.in_flight:
             origin.concealed.clear()
         self._pages.append((origin, encoded))
+        self._task.wake()
 
     def event(self, origin: ClientConnection, event: object) -> None:
         """Add a pushed event."""
@@ -61,11 +71,13 @@ class Outbox:
         if origin.rights is not None:
             event = conceal_event(event, origin.rights)
         self._messages[origin].append(event)
+        self._task.wake()
 
-    def flush(self, leader_id: NodeId, effects: Effects) -> None:
+    def flush(self, _now_us: int = 0) -> None:
         """Move everything into the effects, in as few frames per connection as the limit allows."""
         if not (self._messages or self._pages):
             return
+        leader_id, effects = self._leader(), self._effects
         forwarded: dict[NodeId, list[tuple[int, bytes]]] = {}
         own = effects.client_frames
         for origin, messages in self._messages.items():

@@ -7,6 +7,7 @@ send ones that this build does not know. This is the only module that interprets
 from collections.abc import Sequence
 from typing import Any
 
+from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.outbox import Outbox, screen
 from raftlock_wire.answers import (
@@ -22,8 +23,8 @@ from raftlock_wire.answers import (
     Renewed,
     SessionOpened,
 )
-from raftlock_wire.limits import SESSION_TTL_MS_MAX
 from raftlock_wire.messages import Event
+from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
 
 type Array = tuple[Any, ...]
@@ -41,30 +42,26 @@ def relay(outbox: Outbox, origin: ClientConnection, messages: Sequence[Array]) -
             if code == Event.SESSION_ENDED:
                 origin.attached.discard(session)
             outbox.event(origin, _typed_event(message) if is_limited else message)
-        elif request_id in origin.outstanding:
-            del origin.outstanding[request_id]
+        elif asked := origin.outstanding.pop(request_id, None):
             has_cycle = is_limited and message[1:2] == (Status.DEADLOCK,)
-            answers.append(_screened(origin, message) if screens or has_cycle else message)
+            answers.append(_screened(origin, message, asked) if screens or has_cycle else message)
     if answers:
         outbox.screened_answers(origin, answers)
 
 
-def _screened(origin: ClientConnection, message: Array) -> Answer | Array:
-    answer = _typed(message)
+def _screened(origin: ClientConnection, message: Array, asked: type[Request]) -> Answer | Array:
+    answer = _typed(message, asked)
     shown = screen(origin, answer)
     return message if shown is answer else shown
 
 
-def _typed(message: Array) -> Answer:
+def _typed(message: Array, asked: type[Request]) -> Answer:
     """Return the answers that `screen` acts on as their types, and of any other only the head."""
     request_id, status, final, *fields = message
     match status, fields:
-        # A client that uses one id twice must not attach a session by the answer to an acquire: it
-        # could name any session without its nonce. That answer has this shape, but a token in place
-        # of the TTL, and tokens start far above the longest TTL of a session (T1).
-        case Status.OK, [int(session), int(ttl_ms), count] if ttl_ms <= SESSION_TTL_MS_MAX:
+        case Status.OK, [session, ttl_ms, count, *_] if OPERATIONS[asked].attaches:
             return SessionOpened(id=request_id, session=session, ttl_ms=ttl_ms, count=count)
-        case Status.OK, [[*items]]:
+        case Status.OK, [[*items]] if OPERATIONS[asked].route is Route.RENEW:
             return Renewed(id=request_id, final=final, items=[_typed_item(one) for one in items])
         case Status.NOT_HELD, [token] | [token, [*_]]:
             return NotHeld(id=request_id, final=final, token=token)

@@ -3,6 +3,7 @@
 from raftlock.raft import Raft
 from raftlock.replica.effects import Effects
 from raftlock.replica.jobs.disk import NoteCommitJob
+from raftlock.replica.scheduler import Scheduler, Stage
 
 NOTE_EVERY_US = 100_000
 
@@ -10,21 +11,16 @@ NOTE_EVERY_US = 100_000
 class CommitNotes:
     """Decides when the commit index is written."""
 
-    def __init__(self, *, raft: Raft, effects: Effects) -> None:
+    def __init__(self, scheduler: Scheduler, *, raft: Raft, effects: Effects) -> None:
         self._raft = raft
         self._effects = effects
         self._noted = 0
-        self._next_us = 0
         self._in_flight = False
+        scheduler.task(self._run, Stage.BACKGROUND, every_us=NOTE_EVERY_US)
 
-    def tick(self, now_us: int) -> None:
-        """Write the commit index if it is due.
-
-        Only one write is in flight at a time, or on a slow disk they would pile up ahead of log
-        writes.
-        """
-        if now_us >= self._next_us and not self._in_flight:
-            self._next_us = now_us + NOTE_EVERY_US
+    def _run(self, _now_us: int) -> None:
+        # One write at a time, or on a slow disk they would pile up ahead of log writes.
+        if not self._in_flight:
             self.write()
 
     def write(self) -> None:

@@ -9,6 +9,7 @@ from collections import deque
 
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.jobs.disk import PrepareJob, SealJob, WriteDone, WriteJob
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.storage import Prepared
 from raftlock_wire.entry import Write
 
@@ -25,7 +26,7 @@ ROOM_EVERY_US = 1_000_000
 class LogWriter:
     """Tracks log writes as they go from queued to in flight to durable."""
 
-    def __init__(self, effects: Effects) -> None:
+    def __init__(self, scheduler: Scheduler, effects: Effects) -> None:
         self._effects = effects
         self._writes: list[Write] = []
         self._held: deque[tuple[int, PeerFrame]] = deque()
@@ -40,6 +41,7 @@ class LogWriter:
         self._preparing = False
         self._sealed = True
         self._last_us = 0
+        self._sealing = scheduler.task(self._seal, Stage.BACKGROUND)
 
     # Writes
 
@@ -55,15 +57,18 @@ class LogWriter:
         self.since_us = now_us
 
     def written(self, done: WriteDone, now_us: int) -> None:
-        """Handle the completion of the write in flight."""
+        """Handle the completion of the write in flight, and send the frames that waited for it."""
         self.durable = done.number
         self.since_us = None
         self._last_us = now_us
         self._sealed = False
+        self._sealing.wake_at(now_us + SEAL_AFTER_US)
         # Start the next write before this turn issues any other job: a snapshot from a newer term
         # must not be installed before that term is durable.
         if self._writes:
             self._start(now_us)
+        while self._held and self._held[0][0] <= self.durable:
+            self._effects.peer_frames.append(self._held.popleft()[1])
         if done.is_prepared or self._out_of_space:
             return
         if done.is_behind or self._slice_is_due(now_us):
@@ -82,11 +87,6 @@ class LogWriter:
             self._effects.peer_frames.append(frame)
         else:
             self._held.append((after_write, frame))
-
-    def let_go(self) -> None:
-        """Send the held frames whose writes are now durable."""
-        while self._held and self._held[0][0] <= self.durable:
-            self._effects.peer_frames.append(self._held.popleft()[1])
 
     # Preallocation
 
@@ -123,21 +123,16 @@ class LogWriter:
 
     # Sealing
 
-    def seal(self, now_us: int) -> None:
+    def _seal(self, now_us: int) -> None:
         """Seal the log if it has been idle, so that later damage is not mistaken for a torn write."""
-        if not self._sealed and self.since_us is None and now_us - self._last_us >= SEAL_AFTER_US:
+        if self._sealed or self.since_us is not None:
+            return
+        if now_us < self._last_us + SEAL_AFTER_US:
+            self._sealing.wake_at(self._last_us + SEAL_AFTER_US)
+        else:
             self._sealed = True
             self._effects.jobs.append(SealJob())
             self.prepare()
-
-    @property
-    def wake_us(self) -> int | None:
-        """Return when to seal the log, or None if it is sealed or a write is in flight."""
-        # During a write the old deadline may have passed, and would make the loop spin. The write's
-        # completion sets a new one.
-        if self._sealed or self.since_us is not None:
-            return None
-        return self._last_us + SEAL_AFTER_US
 
     def queue_lengths(self) -> dict[str, int]:
         """Return the length of each queue, by name."""

@@ -74,29 +74,31 @@ class Backups:
         self._open: dict[str, _Backup] = {}
         self._begun_count = 0
         self._pages_left = 0
-        self._wall_us = 0
 
-    def begin_turn(self, now_us: int, wall_us: int) -> None:
-        """Renew the budget, and forget the backups whose clients have gone."""
-        self._pages_left, self._wall_us = limits.BACKUPS_MAX, wall_us
-        if self._open:
-            idle_us = now_us - limits.BACKUP_IDLE_MS * 1_000
-            self._open = {name: one for name, one in self._open.items() if one.used_us > idle_us}
+    def begin_turn(self) -> None:
+        """Renew the budget."""
+        self._pages_left = limits.BACKUPS_MAX
+
+    def forget_idle(self, now_us: int) -> None:
+        """Forget the backups whose clients have gone."""
+        idle_us = now_us - limits.BACKUP_IDLE_MS * 1_000
+        self._open = {name: one for name, one in self._open.items() if one.used_us > idle_us}
 
     def end(self) -> None:
         """Forget all backups, after a loss of leadership."""
         self._open.clear()
 
-    def page(self, table: LockTable, request: ReadBackup, now_us: int) -> Answer:
+    def page(self, table: LockTable, request: ReadBackup, now_us: int, wall_us: int) -> Answer:
         """Return the page at a cursor. A repeated request gets the same keys again."""
         if not self._pages_left:
             return busy(request.id)
         self._pages_left -= 1
+        self.forget_idle(now_us)
         name, _, at = request.cursor.rpartition(":")
         if not request.cursor:
             if len(self._open) >= limits.BACKUPS_MAX:
                 return overloaded(request.id)
-            name, at = self._begin(table, now_us), "0"
+            name, at = self._begin(table, now_us, wall_us), "0"
         backup = self._open.get(name)
         if backup is None or not at.isdecimal():
             return Refused(id=request.id, cause="expired", why=_EXPIRED)
@@ -118,10 +120,10 @@ class Backups:
             cursor="" if is_last else f"{name}:{position}",
         )
 
-    def _begin(self, table: LockTable, now_us: int) -> str:
+    def _begin(self, table: LockTable, now_us: int, wall_us: int) -> str:
         """Capture the state at the applied index. Return the backup's name."""
         # An idle cluster's last entry may be weeks old, and a recovery compares its clock with this.
-        wall_us = max(self._wall_us, table.wall_us)
+        wall_us = max(wall_us, table.wall_us)
         self._begun_count += 1
         # Each leader has its own order of keys, so no other must ever accept this name. A leader's
         # first entry makes its applied index higher than any at which an earlier one served.
@@ -147,10 +149,7 @@ class Backups:
 
 
 def _place_of(placement: Placement | None) -> dict[str, int | str]:
-    """Return the values that only a shard has.
-
-    A client from before shards fails on them, rather than store one shard as a whole cluster.
-    """
+    """Return the values that only a shard has."""
     if placement is None:
         return {}
     peers = placement.shards[placement.shard].peer_addresses if placement.set_id else ()

@@ -10,12 +10,14 @@ While the leader is behind with what is due, clients may add only a part of what
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
 
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.fair_queue import FairQueue
+from raftlock.replica.scheduler import wake_nobody
 from raftlock_wire.codec import array_header
 from raftlock_wire.limits import LIGHT_REQUESTS_MAX
 from raftlock_wire.own import pack_own
@@ -41,8 +43,7 @@ LIGHT_PACE, HEAVY_PACE = 1 / 2, 1 / 4
 Each can add one step to it, so together they must stay below one."""
 
 
-@dataclass(slots=True)
-class Group:
+class Group(Struct):
     """Requests of one sender that are logged together."""
 
     origin: ClientConnection | None
@@ -73,7 +74,7 @@ class Group:
             release()
 
 
-class Batch(NamedTuple):
+class Batch(Struct):
     """What one entry holds, and where its answers go."""
 
     data: bytes
@@ -101,6 +102,8 @@ class Batcher:
         self._own: list[Request] = []
         self._hooks: list[Any] = []
         """One for each of the leader's own commands."""
+        self.wake = wake_nobody
+        """Called when something is added."""
 
     def __bool__(self) -> bool:
         """Return whether the next entry would hold anything."""
@@ -146,6 +149,7 @@ class Batcher:
         )
         tenant = origin.tenant
         tenant.logged += len(requests)
+        self.wake()
         if (
             origin.in_flight > LIGHT_REQUESTS_MAX
             or (tenant.has_rivals and tenant.logged > LIGHT_REQUESTS_MAX)
@@ -166,6 +170,7 @@ class Batcher:
         """Add many commands of the leader's own, all with one hook."""
         self._own += requests
         self._hooks += [hook] * len(requests)
+        self.wake()
 
     def take(
         self,

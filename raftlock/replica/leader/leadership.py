@@ -11,10 +11,11 @@ from typing import Any
 
 from raftlock.locks import Applied, LockTable, queries
 from raftlock.locks.keys.reads import KeyReads
-from raftlock.locks.operations import OPERATIONS, Route
+from raftlock.locks.operations import OPERATIONS, Route, kinds_where
 from raftlock.replica.clients.connection import ClientConnection
-from raftlock.replica.clients.frames import ClassifiedFrame, bad_request, overloaded, page_rows
+from raftlock.replica.clients.frames import Frame, bad_request, overloaded, page_rows
 from raftlock.replica.clients.outbox import Outbox
+from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.leader.backups import Backups
 from raftlock.replica.leader.batcher import BATCH_SHARE, Batch, Batcher, Group
 from raftlock.replica.leader.due_commands import DueCommands
@@ -28,8 +29,10 @@ from raftlock.replica.leader.read_index import Read, Reads, Renewal, RenewItem, 
 from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leader.routes import Routes
 from raftlock.replica.leader.weights import hidden_names, split
+from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.in_flight import can_affect_lease
+from raftlock.replica.scheduler import Scheduler, Stage, wake_nobody
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import (
@@ -64,22 +67,33 @@ from raftlock_wire.requests import (
 )
 from raftlock_wire.status import Status
 
+FORGET_EVERY_US = 1_000_000
+_HOLD_RENEWALS = kinds_where(lambda op: op.holds_renewals)
+
 
 class Leadership:
     """The state that a node has only while it leads."""
 
     def __init__(
-        self, outbox: Outbox, counters: Counters | None, *, cluster_id: str, audit_full: str
+        self,
+        scheduler: Scheduler,
+        *,
+        config: ReplicaConfig,
+        table: Callable[[], LockTable],
+        clock: LeaseClock,
+        outbox: Outbox,
+        counters: Counters | None,
     ) -> None:
-        """`audit_full` is the policy that was chosen at bootstrap."""
+        self._table = table
+        self._clock = clock
         self._outbox = outbox
         self._counters = counters
-        self._audit_full = audit_full
+        self._audit_full = config.audit_full
         self.batcher = Batcher()
         self.reads = Reads()
         self.leases = Deadlines()
         self.routes = Routes()
-        self.backups = Backups(cluster_id=cluster_id, audit_full=audit_full)
+        self.backups = Backups(cluster_id=config.cluster_id, audit_full=config.audit_full)
         self.serves_from: Index | None = None
         """The first entry of this leader's term, or None if this node does not lead."""
         self.serving = False
@@ -92,14 +106,15 @@ class Leadership:
         """The rows of the pages that await a ReadIndex round. One turn answers all of them."""
         self.member_requests: list[Read] = []
         """Confirmed requests about the members, for `Members` to answer."""
-        self.forbidden: list[tuple[ClientConnection, Answer]] = []
-        """This turn's unlogged FORBIDDEN answers, for `RefusalCounts` to count."""
+        self.wake_members = wake_nobody
+        self.count_refusal: Callable[[ClientConnection, Answer], None] = lambda _, __: None
+        """Told of unlogged FORBIDDEN answers, for the audit."""
         self.renewals = Renewals(
             leases=self.leases,
             reads=self.reads,
             batcher=self.batcher,
             counters=counters,
-            forbidden=self.forbidden,
+            forbidden=self._forbidden,
             done=self._renewal_done,
         )
         self.due = DueCommands(
@@ -111,30 +126,39 @@ class Leadership:
         """Confirmed reads that no turn has had room to answer yet."""
         self._answers_left = 0
         self._key_reads = KeyReads()
+        self._task = scheduler.task(self._resume, Stage.LEFTOVERS)
+        scheduler.task(self._forget_backups, Stage.BACKGROUND, every_us=FORGET_EVERY_US)
 
-    def begin_turn(self, table: LockTable, now_us: int) -> None:
-        """Renew the per-turn budgets, and continue with what did not fit into earlier turns."""
+    def _resume(self, _now_us: int) -> None:
+        """Renew the budgets of a turn, and continue with what did not fit into earlier ones."""
+        table, stamp_us, has_leftovers = self._table(), self._clock.stamp_us, self.wants_turn
         self._answers_left = limits.TURN_RENEWALS_MAX
         self._key_reads.begin_turn()
-        self.renewals.go_on(table, now_us)
-        if self._confirmed:
-            self._answer_confirmed(table, now_us)
+        self.backups.begin_turn()
+        self.renewals.resume(table, stamp_us)
+        if has_leftovers:
+            self._answer_confirmed(table, stamp_us)
+            self._spent()
+
+    def _spent(self) -> None:
+        """Have the budgets renewed in the next turn, which follows at once if work is left."""
+        if self.wants_turn:
+            self._task.wake()
+        else:
+            self._task.retry()
+
+    def _forget_backups(self, _now_us: int) -> None:
+        self.backups.forget_idle(self._clock.stamp_us)
 
     @property
     def wants_turn(self) -> bool:
         """Return whether work waits that did not fit into this turn."""
-        waits = bool(self._confirmed or self.member_requests)
-        return waits or self.renewals.wants_turn or self.leases.wants_turn
+        return bool(self._confirmed) or self.renewals.wants_turn
 
     # Accepting requests
 
     def admit(
-        self,
-        table: LockTable,
-        origin: ClientConnection,
-        frame: ClassifiedFrame,
-        receipt_us: int,
-        reservations: Sequence[Callable[[], None]] = (),
+        self, table: LockTable, origin: ClientConnection, frame: Frame, receipt_us: int
     ) -> None:
         """Accept a frame. `receipt_us` was read after the last input of the turn (L4)."""
         self.requests += len(frame.requests)
@@ -143,6 +167,7 @@ class Leadership:
             if self._counters is not None:
                 self._counters.request_arrived()
             parts = split(table, frame, BATCH_SHARE)
+            holds = not _HOLD_RENEWALS.isdisjoint(frame.kinds)
             for part, names in parts:
                 self.batcher.add(
                     origin,
@@ -150,22 +175,22 @@ class Leadership:
                     part.encode_logged(),
                     sheddable=part.sheddable,
                     hidden_names=names,
-                    hooks=()
-                    if part.plain
-                    else self._hold_renewals(table, origin, part, receipt_us),
-                    reservations=reservations if part is parts[-1][0] else (),
+                    hooks=self._hold_renewals(table, origin, part, receipt_us) if holds else (),
+                    reservations=frame.reservations if part is parts[-1][0] else (),
                 )
             self.sheddable += frame.sheddable
             for session_id in frame.sessions:
                 self._touch(table, origin, session_id, receipt_us)
         else:
-            for release in reservations:
+            for release in frame.reservations:
                 release()
         for request in frame.unlogged:
             self._admit_unlogged(table, origin, request, receipt_us)
+        if frame.unlogged:
+            self._spent()
 
     def _hold_renewals(
-        self, table: LockTable, origin: ClientConnection, frame: ClassifiedFrame, receipt_us: int
+        self, table: LockTable, origin: ClientConnection, frame: Frame, receipt_us: int
     ) -> tuple[tuple[int, int], ...]:
         """Record the commands that later renewals wait for (L3). Return (token, receipt) of each."""
         holds = []
@@ -233,6 +258,7 @@ class Leadership:
                 self.renewals.confirmed(waiting)
         self.renewals.answer_confirmed(table, now_us)
         self._answer_confirmed(table, now_us)
+        self._spent()
 
     def _answer_confirmed(self, table: LockTable, now_us: int) -> None:
         """Answer as much as a turn may. Any state later than the round's is just as linearizable."""
@@ -242,6 +268,7 @@ class Leadership:
             read = self._confirmed.popleft()
             if OPERATIONS[type(read.request)].route is Route.MEMBERS:
                 self.member_requests.append(read)
+                self.wake_members()
             else:
                 self.finish(read, self._answer(table, read, now_us))
 
@@ -251,7 +278,7 @@ class Leadership:
             case KeepAlive() | Attach():
                 answer = session_answer(table, request, read.origin.principal)
                 if type(answer) is Forbidden:
-                    self.forbidden.append((read.origin, answer))
+                    self._forbidden(read.origin, answer)
                 elif type(answer) is SessionOpened:
                     # Only a client that knows the nonce gets the session's events.
                     self.routes.lead(answer.session, read.origin)
@@ -272,12 +299,15 @@ class Leadership:
                 values = settings_of(table, audit_full=self._audit_full)
                 return NamedValues(id=request.id, values=values)
             case ReadBackup():
-                return self.backups.page(table, request, now_us)
+                return self.backups.page(table, request, now_us, self._clock.wall_us)
         if OPERATIONS[type(request)].route is Route.LOCAL:
             problem = "it is answered by the node that receives it, and cannot be forwarded"
             return bad_request(request.id, "request", problem)
         # If the version was raised since the command was refused, a retry will succeed.
         return admin_refusal(table, request) or overloaded(request.id)
+
+    def _forbidden(self, origin: ClientConnection, answer: Answer) -> None:
+        self.count_refusal(origin, answer)
 
     def finish(self, read: Read, answer: Answer) -> None:
         """Send the answer to an unlogged request."""

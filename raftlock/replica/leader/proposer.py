@@ -1,10 +1,15 @@
 """Proposes a leader's batches to Raft, and starts its ReadIndex rounds."""
 
-from raftlock.locks import LockTable
+from collections.abc import Callable
+
+from raftlock.locks import Applied, LockTable
 from raftlock.raft import Raft, Role
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader.batcher import BATCH_SIZE_MAX, BATCHES_A_WRITE, Batch
+from raftlock.replica.leader.due_commands import has_sweeps
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leases.clock import LeaseClock
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import EntryKind
 from raftlock_wire.ids import Index
@@ -17,6 +22,11 @@ KEEP_ALIVE_ROUNDS_US = 75_000
 A round costs a turn on every node, and a thousand sessions would ask for 300 a second. Until then,
 keep-alives share the round of the next heartbeat, entry or read.
 """
+TURN_EVERY_US = 30_000
+"""A leader never sleeps longer than this, so a longer gap on the lease clock means a stall (L7).
+
+It also bounds how late a new deadline is seen. Guarantee 4 allows 250 ms.
+"""
 _NO_GROUPS = b"\x90"
 
 
@@ -25,12 +35,22 @@ class Proposer:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         raft: Raft,
         leadership: Leadership,
         log_writer: LogWriter,
+        table: Callable[[], LockTable],
+        clock: LeaseClock,
+        handled_until_us: Callable[[int], int],
+        check_every_us: int,
         counters: Counters | None,
     ) -> None:
+        """`handled_until_us` returns, given the lease clock, up to when all input is handled (L3)."""
+        self._table = table
+        self._clock = clock
+        self._handled_until_us = handled_until_us
+        self._check_every_us = check_every_us
         self._raft = raft
         self._leadership = leadership
         self._log_writer = log_writer
@@ -41,6 +61,11 @@ class Proposer:
         self._trial_wanted = False
         self.on_trial = False
         """Whether the last entry is a trial: it was proposed during an unfinished log write."""
+        self._has_due = False
+        """Whether something has fallen due that is not in a batch yet."""
+        self._due_task = scheduler.task(self._collect_due, Stage.COMMANDS)
+        self._task = scheduler.task(self._propose, Stage.PROPOSE)
+        leadership.batcher.wake = leadership.reads.wake = self._task.wake
 
     def __len__(self) -> int:
         return len(self._batches)
@@ -57,53 +82,88 @@ class Proposer:
         )
 
     @property
-    def wants_turn(self) -> bool:
-        """Return whether an entry could be proposed, or a round started, at once."""
-        leadership = self._leadership
-        if leadership.serving and leadership.reads.wants_round and leadership.reads.is_pressing:
-            return True
-        return self.allowed and (
-            bool(leadership.batcher) or leadership.leases.behind or self._trial_wanted
-        )
+    def waits_for_log(self) -> bool:
+        """Return whether an entry would be proposed as soon as the log write is done."""
+        return self._has_due or bool(self._leadership.batcher)
+
+    def begin(self) -> None:
+        """Start a leadership."""
+        self._due_task.wake()
 
     def want_trial(self) -> None:
         """Allow one entry, even an empty one, during this write, to test whether others can write."""
         self._trial_wanted = True
+        self._task.wake()
 
-    def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
-        """Start a round if one is wanted, and propose the pending batch, or a stamp that is due."""
-        leadership = self._leadership
-        if (
-            leadership.serving
-            and leadership.reads.wants_round
-            and self._should_start_round(stamp_us)
-        ):
-            self._begin_round(stamp_us)
-        if not self.allowed:
+    def follow(self, table: LockTable, applied: Applied, now_us: int) -> None:
+        """Plan the commands that an applied entry calls for: sweeps, or the end of a short wait."""
+        if has_sweeps(table):
+            self._due_task.wake()
+        elif applied.queued:
+            self._due_task.wake_at(now_us + self._check_every_us, self._check_every_us)
+
+    def _collect_due(self, now_us: int) -> None:
+        """Add what has fallen due to the next batch, and wait for the next deadline."""
+        leadership, task = self._leadership, self._due_task
+        if leadership.serves_from is None:
             return
-        self.on_trial, self._trial_wanted = self._log_writer.since_us is not None, False
-        if leadership.batcher:
-            self._propose_batches(table, stamp_us, wall_us)
-        elif self.on_trial or (
-            table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US
-        ):
-            self._append(_NO_GROUPS, stamp_us, wall_us)
+        task.wake_at(now_us + self._check_every_us, TURN_EVERY_US - self._check_every_us)
+        if not leadership.serving:
+            return
+        table, stamp_us, allowed = self._table(), self._clock.stamp_us, self.allowed
+        if allowed:
+            # Only when they can be proposed at once. A lease that falls due during a log write can
+            # then still be renewed.
+            leadership.due.propose(table, stamp_us, self._handled_until_us(stamp_us))
+        if table.needs_clock:
+            self._task.wake_at(now_us + self._raft.last_stamp_us + STAMP_EVERY_US - stamp_us)
+        due_us, is_behind = leadership.leases.next_us(), leadership.leases.behind
+        is_overdue = due_us is not None and due_us <= stamp_us
+        self._has_due = is_behind or is_overdue or (not allowed and has_sweeps(table))
+        if is_behind and allowed:
+            task.wake()
+        elif self._has_due:
+            task.retry()
+        elif due_us is not None:
+            task.wake_at(now_us + due_us - stamp_us)
 
-    def heartbeat_is_due(self, stamp_us: int) -> None:
+    def _propose(self, _now_us: int) -> None:
+        """Start a round if one is wanted, and propose the pending batch, or a stamp that is due."""
+        leadership, stamp_us = self._leadership, self._clock.stamp_us
+        if leadership.reads.wants_round:
+            if leadership.serving and self._should_start_round():
+                self._begin_round(stamp_us)
+            else:
+                self._task.retry()
+        if self.allowed:
+            table = self._table()
+            self.on_trial, self._trial_wanted = self._log_writer.since_us is not None, False
+            if leadership.batcher:
+                self._propose_batches(table)
+            elif self.on_trial or (
+                table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US
+            ):
+                self._append(_NO_GROUPS)
+        if len(leadership.batcher):
+            self._task.retry()
+
+    def heartbeat_is_due(self) -> None:
         """Let the heartbeat that is about to be sent begin a round, if one is wanted."""
         leadership = self._leadership
         if leadership.serving and leadership.reads.wants_round and self._raft.role is Role.LEADER:
-            self._begin_round(stamp_us)
+            self._begin_round(self._clock.stamp_us)
 
-    def had_round_lately(self, stamp_us: int) -> bool:
+    @property
+    def had_round_lately(self) -> bool:
         """Return whether this node leads, and keep-alives would get no round of their own now."""
-        return stamp_us < self._own_round_us
+        return self._clock.stamp_us < self._own_round_us
 
-    def _should_start_round(self, stamp_us: int) -> bool:
+    def _should_start_round(self) -> bool:
         """Return whether a caller waits for a round, an entry would carry it, or there was none for a while."""
         leadership = self._leadership
-        is_carried = bool(leadership.batcher) and self.allowed
-        return leadership.reads.is_pressing or is_carried or not self.had_round_lately(stamp_us)
+        if leadership.reads.is_pressing or not self.had_round_lately:
+            return True
+        return bool(leadership.batcher) and self.allowed
 
     def _begin_round(self, stamp_us: int) -> None:
         self._own_round_us = stamp_us + KEEP_ALIVE_ROUNDS_US
@@ -112,12 +172,12 @@ class Proposer:
         if self._counters is not None:
             self._counters.round_began(number)
 
-    def _propose_batches(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
+    def _propose_batches(self, table: LockTable) -> None:
         """Propose as much as one log write takes, which is nearly always one entry."""
         leadership, size = self._leadership, 0
         for _ in range(BATCHES_A_WRITE):
             batch = leadership.take_batch(table)
-            index = self._append(batch.data, stamp_us, wall_us)
+            index = self._append(batch.data)
             self._batches[index] = batch
             if self._counters is not None:
                 requests = sum([len(group.requests) for group in batch.groups])
@@ -126,12 +186,12 @@ class Proposer:
             if size >= BATCH_SIZE_MAX or not leadership.batcher:
                 break
 
-    def _append(self, data: bytes, stamp_us: int, wall_us: int) -> Index:
+    def _append(self, data: bytes) -> Index:
         return self._raft.propose(
             EntryKind.BATCH,
             data,
-            stamp_us=stamp_us,
-            wall_us=max(wall_us, self._raft.last_wall_us),
+            stamp_us=self._clock.stamp_us,
+            wall_us=max(self._clock.wall_us, self._raft.last_wall_us),
         )
 
     def applied(self, index: Index) -> Batch | None:
@@ -146,5 +206,5 @@ class Proposer:
         batches = list(self._batches.values())
         self._batches.clear()
         self._own_round_us = 0
-        self._trial_wanted = self.on_trial = False
+        self._trial_wanted = self.on_trial = self._has_due = False
         return batches

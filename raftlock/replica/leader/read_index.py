@@ -10,6 +10,7 @@ from msgspec import Raw
 from raftlock.locks import Terms
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.leases.renewal_groups import RenewalGroup
+from raftlock.replica.scheduler import wake_nobody
 from raftlock_wire.answers import LeaseAnswer, Renewed
 from raftlock_wire.codec import array_header
 from raftlock_wire.own import pack_own
@@ -122,11 +123,15 @@ class Reads:
         self._asked: deque[tuple[int, list[Waiting]]] = deque()
         self.is_pressing = False
         """Whether the next round is urgent. A keep-alive is not: it counts from when it was sent."""
+        self.wake = wake_nobody
+        """Called when a round is wanted."""
 
     def add(self, waiting: Waiting, *, pressing: bool = True) -> None:
         """Queue a request for the next round that starts."""
         self._fresh.append(waiting)
         self.is_pressing |= pressing
+        if len(self._fresh) == 1 or pressing:
+            self.wake()
 
     def __len__(self) -> int:
         return len(self._fresh) + sum(len(batch) for _, batch in self._asked)
@@ -151,6 +156,8 @@ class Reads:
         ready: list[Waiting] = []
         while self._asked and self._asked[0][0] <= number:
             ready += self._asked.popleft()[1]
+        if self._fresh:
+            self.wake()
         return ready
 
     def drain(self) -> list[Waiting]:

@@ -64,12 +64,12 @@ class Renewals:
         reads: Reads,
         batcher: Batcher,
         counters: Counters | None,
-        forbidden: list[tuple[ClientConnection, Answer]],
+        forbidden: Callable[[ClientConnection, Answer], None],
         done: Callable[[Renewal, bytes | None], None],
     ) -> None:
         """`done` gets each request once all its leases are answered, with the answer if it is encoded.
 
-        Renewals of another principal's lock are added to `forbidden`, for the audit.
+        Renewals of another principal's lock are reported to `forbidden`, for the audit.
         """
         self.leases = leases
         self._reads = reads
@@ -87,7 +87,7 @@ class Renewals:
 
     # turns
 
-    def go_on(self, table: LockTable, now_us: int) -> None:
+    def resume(self, table: LockTable, now_us: int) -> None:
         """Reset the budgets for a new turn, and continue with what earlier turns had no room for."""
         self._work_left = self._answers_left = limits.TURN_RENEWALS_MAX
         if self._confirmed:
@@ -206,7 +206,7 @@ class Renewals:
     def _forbid(self, item: RenewItem) -> None:
         why = "the lock is another principal's"
         renewal = item.renewal
-        self._forbidden.append((renewal.origin, Forbidden(id=renewal.request.id, why=why)))
+        self._forbidden(renewal.origin, Forbidden(id=renewal.request.id, why=why))
         self._item_done(item, LeaseForbidden(why=why))
 
     # logged commands on a lease

@@ -5,7 +5,7 @@ Twenty bytes can name a grant or a waiter that has 64 claims, and apply then wor
 
 from raftlock.locks import LockTable
 from raftlock.locks.model import ClaimGrant, ClaimWaiter
-from raftlock.replica.clients.frames import QUEUE_FULL, ClassifiedFrame, classify
+from raftlock.replica.clients.frames import Frame
 from raftlock_wire.codec import array_header, split_array
 from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.requests import (
@@ -46,9 +46,7 @@ def _superseded(table: LockTable, request: Acquire | AcquireClaims) -> int:
     return len(session.waiter(request.slot).claims) - 1
 
 
-def split(
-    table: LockTable, frame: ClassifiedFrame, names_max: int
-) -> list[tuple[ClassifiedFrame, int]]:
+def split(table: LockTable, frame: Frame, names_max: int) -> list[tuple[Frame, int]]:
     """Return a frame's logged requests in parts of about so many hidden names, with their number."""
     hidden = [hidden_names(table, request) for request in frame.logged]
     if (names := sum(hidden)) <= names_max:
@@ -60,8 +58,6 @@ def split(
         names += count
         if names >= names_max or end == len(hidden):
             payload = array_header(end - start) + b"".join(encoded[start:end])
-            requests = frame.logged[start:end]
-            part, _ = classify(payload, requests, None, frame.sheddable + 1, QUEUE_FULL)
-            parts.append((part, names))
+            parts.append((Frame(payload, frame.logged[start:end]), names))
             start, names = end, 0
     return parts

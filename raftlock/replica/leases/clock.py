@@ -15,12 +15,17 @@ class LeaseClock:
     def __init__(self) -> None:
         self.stamp_us = 0
         """The latest reading."""
+        self.previous_us = 0
+        """The reading before it."""
+        self.wall_us = 0
+        """The time of day at the latest reading."""
         self.read_us: int | None = None
         """The machine's time at the latest reading."""
         self.longest_gap_us = 0
 
-    def read(self, now_us: int) -> int:
+    def read(self, now_us: int, wall_us: int = 0) -> int:
         """Advance to the monotonic time `now_us`, read after the turn's last input. Return the stamp."""
+        self.previous_us, self.wall_us = self.stamp_us, wall_us
         if self.read_us is not None:
             gap_us = now_us - self.read_us
             check(gap_us >= 0, "the monotonic clock does not go back")
@@ -37,5 +42,5 @@ class LeaseClock:
         cluster's stood still during stalls and elections. Leases of the logged class would end early
         by the difference.
         """
-        self.stamp_us = stamp_us
+        self.stamp_us = self.previous_us = stamp_us
         return self.stamp_us

@@ -308,11 +308,6 @@ class Deadlines:
         waits = self.waits.behind and self._waits_window.has_room(self.timeouts_in_flight)
         return waits or (leases and self._window.has_room(len(self._expiring)))
 
-    def has_due(self, now_us: int) -> bool:
-        """Return whether `due` or `waits_due` has something to look at."""
-        due_us = self.next_us()
-        return self.behind or (due_us is not None and due_us <= now_us)
-
     def next_us(self) -> int | None:
         """Return when there is work next, or None if none is planned."""
         earliest_us = self.inherited.next_scan_us

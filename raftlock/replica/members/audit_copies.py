@@ -11,9 +11,11 @@ from raftlock.replica import peer_messages
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.members.versions import MemberVersions
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
 
+REVIEW_EVERY_US = 100_000
 REPEAT_US = 1_000_000
 DOWN_AFTER_US = 5_000_000
 """A member that is connected but has not answered for this long counts as down."""
@@ -33,6 +35,7 @@ class AuditCopies:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         node_id: NodeId,
         raft: Raft,
@@ -50,13 +53,22 @@ class AuditCopies:
         self.reported: dict[NodeId, tuple[NodeId, ...]] = {}
         self._sent: tuple[NodeId, list[NodeId]] = (NO_NODE, [])
         self._repeat_us = 0
+        self.wake = scheduler.task(self._report, Stage.BACKGROUND, every_us=REVIEW_EVERY_US).wake
+
+    def received(self, peer: NodeId, needs: tuple[NodeId, ...], _now_us: int) -> None:
+        """Record what a member needs."""
+        self.reported[peer] = needs
+
+    def forget(self, peer: NodeId) -> None:
+        """Forget what a member has reported, since it may return with another directory."""
+        self.reported.pop(peer, None)
 
     def _needed(self, found: Needs) -> list[NodeId]:
         if found.installed_index < self._recorder.installed_index:
             return [member.node_id for member in self._raft.membership.members]
         return sorted(found.peers)[: limits.MEMBERS_MAX]
 
-    def tick(self, now_us: int) -> None:
+    def _report(self, now_us: int) -> None:
         """Tell the leader what this node needs, if that has changed or is due."""
         leader = self._raft.leader_id
         if self.found is None or leader in (NO_NODE, self._node_id) or not self._reports(leader):

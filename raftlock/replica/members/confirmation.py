@@ -35,6 +35,10 @@ class Confirmation:
             if member.node_id != self._node_id:
                 self._tell(member.node_id)
 
+    def received(self, peer: NodeId, _nothing: object, _now_us: int) -> None:
+        """Accept a member's confirmation."""
+        self.give(f"node {peer}")
+
     def link_made(self, peer: NodeId) -> None:
         """Tell a member that may have restarted, or missed the message."""
         if self.is_given:

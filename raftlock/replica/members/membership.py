@@ -1,6 +1,6 @@
 """Requests that list or change the members or the leader, and the rules for refusing a change (Raft thesis, 4)."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
@@ -8,14 +8,17 @@ from msgspec.structs import asdict, replace
 from raftlock.locks import LockTable
 from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft, Role
 from raftlock.replica.clients.frames import overloaded
+from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.read_index import Read
+from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.members.audit_copies import AuditCopies
 from raftlock.replica.members.confirmation import Confirmation
 from raftlock.replica.members.successors import Refusal, objection
 from raftlock.replica.members.transfers import Transfers
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,
@@ -175,25 +178,27 @@ class Members:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
-        node_id: NodeId,
-        incarnation: str,
-        cluster_id: str,
-        is_only_peer: bool,
+        config: ReplicaConfig,
         raft: Raft,
         leadership: Leadership,
+        table: Callable[[], LockTable],
+        clock: LeaseClock,
         transfers: Transfers,
         confirmation: Confirmation,
         audit_copies: AuditCopies,
         effects: Effects,
         activity: Sequence[Period],
     ) -> None:
-        self._node_id = node_id
-        self._incarnation = incarnation
-        self._cluster_id = cluster_id
-        self._is_only_peer = is_only_peer
+        self._node_id = config.node_id
+        self._incarnation = config.incarnation
+        self._cluster_id = config.cluster_id
+        self._is_only_peer = config.is_only_peer
         self._raft = raft
         self._leadership = leadership
+        self._table = table
+        self._clock = clock
         self._transfers = transfers
         self._confirmation = confirmation
         self._audit_copies = audit_copies
@@ -204,17 +209,19 @@ class Members:
         self._pending_index = Index(0)
         self._told_behind: tuple[str, str, int, str] | None = None
         """The client and the member of the last refusal, if its cause was that a node has yet to catch up."""
+        leadership.wake_members = scheduler.task(self._run, Stage.COMMANDS).wake
 
-    def turn(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
+    def _run(self, _now_us: int) -> None:
         """Answer or propose the requests that a ReadIndex round has confirmed."""
         reads, self._leadership.member_requests = self._leadership.member_requests, []
+        stamp_us, wall_us = self._clock.stamp_us, self._clock.wall_us
         for read in reads:
             if isinstance(read.request, MemberRequest):
                 answer = self._change(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
             elif isinstance(read.request, TransferLeader):
                 answer = self._transfer(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
             elif isinstance(read.request, ConfirmShard):
-                answer = self._confirm(table, read, read.request)
+                answer = self._confirm(self._table(), read, read.request)
             else:
                 answer = self._listed(read.request.id)
             if answer is not None:

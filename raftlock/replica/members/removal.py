@@ -25,12 +25,12 @@ class Removal:
             return
         if not self._reported_by and not self.known:
             self._effects.notice("removed", reported_by=peer)
-        self._reported_by.add(peer)
+        if self._raft.leader_id == NO_NODE:
+            self._reported_by.add(peer)
 
-    def turn(self) -> None:
-        """Discard peers' reports once a leader is known: they are stale, or from a former member."""
-        if self._reported_by and self._raft.leader_id != NO_NODE:
-            self._reported_by.clear()
+    def leader_known(self) -> None:
+        """Discard peers' reports: they are stale, or from a former member."""
+        self._reported_by.clear()
 
     @property
     def known(self) -> bool:

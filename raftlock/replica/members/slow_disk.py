@@ -10,8 +10,10 @@ from raftlock.raft import Raft, Role
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.proposer import Proposer
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NO_NODE
 
+CHECK_EVERY_US = 10_000
 TRANSFER_EVERY_US = 60_000_000
 """The least time between transfers for a full disk, since every disk may be full."""
 
@@ -30,6 +32,7 @@ class DiskGuard:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         raft: Raft,
         log_writer: LogWriter,
@@ -47,6 +50,7 @@ class DiskGuard:
         """The start of the current write, moved forward by this node's own stalls since."""
         self._lags_since_us: int | None = None
         """Since when entries commit without this leader's disk, likewise moved forward."""
+        self._task = scheduler.task(self._check, Stage.BACKGROUND, every_us=CHECK_EVERY_US)
 
     def stalled(self, missed_us: int) -> None:
         """Discount a time in which this node was not running, and could not see a write finish."""
@@ -56,7 +60,7 @@ class DiskGuard:
         if self._lags_since_us is not None:
             self._lags_since_us += missed_us
 
-    def turn(self, now_us: int) -> None:
+    def _check(self, now_us: int) -> None:
         """Try a full disk again, and transfer leadership if another node can do better."""
         raft, log_writer = self._raft, self._log_writer
         if log_writer.since_us is None or raft.role is not Role.LEADER or not raft.disk_lags:
@@ -65,6 +69,9 @@ class DiskGuard:
             self._lags_since_us = now_us
         elif now_us - self._lags_since_us >= self._stuck_us // 2 and not raft.transferring:
             self._left_behind(log_writer.since_us, now_us)
+        if self._lags_since_us is not None:
+            # The lag must be unbroken, so no turn may be missed.
+            self._task.retry()
         if not log_writer.room:
             self._without_room(now_us)
 

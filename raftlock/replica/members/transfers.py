@@ -18,11 +18,14 @@ from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.members import successors
 from raftlock.replica.members.transfer_states import TransferStates
 from raftlock.replica.peer_messages import TransferState
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import LEADER_PREFERENCES, NODE_ID_MAX
 
 REVIEW_EVERY_US = 100_000
 """How often a node checks whether it could lead, and a leader whether another should."""
+POLL_US = 5_000
+"""How often a pause is checked for its end, unless input brings turns."""
 CHOICE_LASTS_US = 600_000_000
 """How long an administrator's choice of leader overrides the preferences."""
 
@@ -45,6 +48,7 @@ class Transfers:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         config: ReplicaConfig,
         raft: Raft,
@@ -73,11 +77,26 @@ class Transfers:
         self._available = True
         self._chosen_term = self._chosen_until_us = 0
         self._now_us = 0
-        self.wake_us: int | None = None
         self.draining = False
         """Whether the node is about to stop, and so should not become the leader."""
         self.closing = False
         """Whether the node holds all new requests, so that those in flight can finish."""
+        self._task = scheduler.task(self._run, Stage.BACKGROUND, every_us=REVIEW_EVERY_US)
+
+    def received(self, peer: NodeId, state: TransferState, now_us: int) -> None:
+        """Handle a member's state."""
+        self.states.received(peer, state, now_us)
+        self._task.wake()
+
+    def forget(self, peer: NodeId) -> None:
+        """Handle the loss of a link."""
+        self.states.forget(peer)
+        self._task.wake()
+
+    def drain(self) -> None:
+        """Tell the members that this node is about to stop."""
+        self.draining = True
+        self._task.wake()
 
     @property
     def in_progress(self) -> bool:
@@ -88,7 +107,7 @@ class Transfers:
     def began_us(self) -> int:
         """Return when the transfer in progress began, on the lease clock, or 0."""
         attempt = self._attempt
-        # Expiries must join the first entry after a timeout, which comes before the next tick.
+        # Expiries must join the first entry after a timeout, which comes before this task runs.
         return 0 if attempt is None or self._has_timed_out(attempt) else attempt.began_us
 
     def _has_timed_out(self, attempt: _Attempt) -> bool:
@@ -111,13 +130,14 @@ class Transfers:
         return successors.best(self._raft, self.states, self._raft.peer_views())
 
     def begin(self, target: NodeId, why: str) -> None:
-        """Start a transfer to another voter. The next tick announces the pause."""
+        """Start a transfer to another voter."""
         self._last_pause += NODE_ID_MAX
         self._attempt = _Attempt(target, self._raft.term, self._last_pause, self._clock.stamp_us)
         if why == "requested":
             self._chosen_term = self._raft.term + 1
             self._chosen_until_us = self._now_us + CHOICE_LASTS_US
         self._effects.notice("transferring", to=target, why=why)
+        self._task.wake()
 
     def leave(self) -> bool:
         """Start a transfer because this node stops. Return False if it has nothing to transfer."""
@@ -128,9 +148,9 @@ class Transfers:
                 self.begin(target, "stopping")
         return self.in_progress
 
-    def tick(self, now_us: int) -> None:
+    def _run(self, now_us: int) -> None:
         """Advance a transfer, review the preferences, and announce this node's state."""
-        self._now_us, self.wake_us = now_us, None
+        self._now_us = now_us
         # No leader pauses for longer: one part to drain, and half a part to transfer.
         self.states.end_pauses(now_us - self._pause_max_us * 3 // 2)
         if now_us >= self._review_us:
@@ -146,6 +166,8 @@ class Transfers:
             chosen_term=self._chosen_term,
         )
         self.states.announce(own, self._raft.membership, now_us)
+        if self._attempt is not None or lingers or self.pauses:
+            self._task.wake_at(now_us, POLL_US)
 
     def _review(self, now_us: int) -> None:
         self._review_us = now_us + REVIEW_EVERY_US
@@ -163,11 +185,11 @@ class Transfers:
         is_over = now_us >= attempt.pause_until_us
         if raft.role is not Role.LEADER or raft.term != attempt.term:
             self._attempt, self._lingers_until_us = None, attempt.pause_until_us
-            self.wake_us = now_us
+            self._task.wake()
         elif self._has_timed_out(attempt) or attempt.target not in raft.membership.voters:
             self._effects.notice("transfer_failed", to=attempt.target)
             self._attempt, self._chosen_term = None, 0
-            self.wake_us = now_us
+            self._task.wake()
         elif attempt.transferring:
             if is_over:
                 # The target is slow to take over, and renewals must not wait for it.
@@ -176,7 +198,6 @@ class Transfers:
             raft.transfer(attempt.target, now_us)
             attempt.transferring = True
             attempt.pause_until_us = now_us + self._pause_max_us // 2
-            self.wake_us = now_us
 
     def _all_are_drained(self, pause: int) -> bool:
         # Also a member that has not answered in this term: it may forward while its disk is slow.

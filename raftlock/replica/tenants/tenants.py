@@ -6,6 +6,7 @@ IDLE_US = 1_000_000
 """A principal is forgotten after one to two times this long without a request. Its token buckets are
 full again by then, so nothing is lost, and memory does not grow with the number of principals."""
 SWEPT_AT_ONCE = 1_000
+SWEEP_PAUSE_US = 5_000
 
 
 class Tenant:
@@ -43,7 +44,6 @@ class Tenants:
 
     def __init__(self) -> None:
         self._active: dict[str, Tenant] = {}
-        self._sweep_us = 0
         self._unswept: list[str] = []
 
     def __len__(self) -> int:
@@ -60,10 +60,8 @@ class Tenants:
         tenant.is_recent = True
         return tenant
 
-    def sweep(self, now_us: int) -> None:
-        """Forget some of the idle tenants, if it is time to."""
-        if now_us < self._sweep_us:
-            return
+    def sweep(self) -> int:
+        """Forget some of the idle tenants. Return the time until the next call."""
         self._unswept = self._unswept or list(self._active)
         for _ in range(min(SWEPT_AT_ONCE, len(self._unswept))):
             principal = self._unswept.pop()
@@ -73,5 +71,4 @@ class Tenants:
             tenant.is_recent = False
         if len(self._active) == 1:
             next(iter(self._active.values())).has_rivals = False
-        if not self._unswept:
-            self._sweep_us = now_us + IDLE_US
+        return SWEEP_PAUSE_US if self._unswept else IDLE_US

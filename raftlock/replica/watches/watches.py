@@ -7,6 +7,7 @@ buffer, and the watchers of a busy name get many changes in one event.
 from collections import OrderedDict
 from itertools import islice
 
+from raftlock.locks import Applied
 from raftlock.replica.access.authorization import may_watch
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.clients.connection import ClientConnection
@@ -14,6 +15,7 @@ from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.frames import bad_request
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.scheduler import SLACK_US, Scheduler, Stage
 from raftlock.replica.watches.changes import Parcel
 from raftlock.replica.watches.cut_off import WHY_CUT_OFF, CutOff
 from raftlock.replica.watches.holders import read_holders
@@ -22,6 +24,7 @@ from raftlock.replica.watches.watcher import UNSYNCED, Watcher
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, NoQuorum, QuotaExceeded, WatchedEvent, WatchEndedEvent
+from raftlock_wire.entry import Entry
 from raftlock_wire.requests import Watch, WatchAck
 from raftlock_wire.watching import Reset, WatchEnd
 
@@ -32,6 +35,8 @@ EVENT_WORK = 10
 EVENT_SIZE_MAX = 256 << 10
 PROGRESS_US = limits.WATCH_PROGRESS_MS * 800
 """Less than what clients are promised, because an event may have to wait for its turn."""
+REVIEW_EVERY_US = 20_000
+"""How often a node with watches checks that it is up to date."""
 _COPIED_A_UNIT = 4
 
 _WHY = {
@@ -45,9 +50,9 @@ class Watches:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         config: ReplicaConfig,
-        journal: Journal,
         applier: Applier,
         cut_off: CutOff,
         clients: Clients,
@@ -56,8 +61,8 @@ class Watches:
     ) -> None:
         self._cluster_id = config.cluster_id
         self.watches_max = config.watches_max
-        self._journal = journal
-        self._feeds = journal.feeds
+        self._journal = Journal(applier.applied_index)
+        self._feeds = self._journal.feeds
         self._applier = applier
         self._cut_off = cut_off
         self._clients = clients
@@ -66,6 +71,8 @@ class Watches:
         self._by_connection: dict[int, dict[int, Watcher]] = {}
         self.watchers: OrderedDict[Watcher, int] = OrderedDict()
         """All of them, each with the time at which its next event is due. The earliest first."""
+        self._task = scheduler.task(self._run, Stage.WATCHES)
+        applier.observers.append(self)
 
     @property
     def backlog_size(self) -> int:
@@ -91,6 +98,7 @@ class Watches:
         else:
             watcher.cursor = request.after[1:]
         self._feeds.ready[watcher] = None
+        self._task.wake()
         return Answer(id=request.id)
 
     def _refusal(self, origin: ClientConnection, request: Watch, now_us: int) -> Answer | None:
@@ -115,6 +123,7 @@ class Watches:
         elif watcher is not None and watcher.unacknowledged:
             watcher.unacknowledged = False
             self._feeds.ready[watcher] = None
+            self._task.wake()
         return Answer(id=request.id)
 
     def connection_closed(self, conn_id: int) -> None:
@@ -125,6 +134,7 @@ class Watches:
     def rights_changed(self) -> None:
         """Give every watch a turn, in which its client's rights are checked."""
         self._feeds.ready.update(dict.fromkeys(self.watchers))
+        self._task.wake()
 
     def stop(self) -> None:
         """Send every watch its latest cursor, which another node is likely to have still."""
@@ -147,18 +157,30 @@ class Watches:
         if self._counters is not None:
             self._counters.watch_ended(cause.value)
 
-    # The turn
+    # Changes and events
 
-    @property
-    def wake_us(self) -> int | None:
-        """Return when a watch next needs a turn, or None if there is no watch."""
-        if not self.watchers:
-            return None
+    def applied(self, entry: Entry, applied: Applied) -> None:
+        """Record an entry's transitions."""
+        if applied.transitions:
+            self._journal.applied(entry.index, entry.wall_us, applied.transitions)
+            if self._feeds.ready:
+                self._task.wake()
+
+    def installed(self, index: int) -> None:
+        """Continue after a snapshot."""
+        self._journal.installed(index)
+        self._task.wake()
+
+    def _run(self, now_us: int) -> None:
+        if self.watchers:
+            self._send_events(now_us)
         if self._feeds.ready:
-            return 0
-        return min(next(iter(self.watchers.values())), self._cut_off.due_us)
+            self._task.wake()
+        elif self.watchers:
+            self._task.wake_at(min(next(iter(self.watchers.values())), self._cut_off.due_us))
+            self._task.wake_at(now_us + REVIEW_EVERY_US, SLACK_US)
 
-    def turn(self, now_us: int) -> None:
+    def _send_events(self, now_us: int) -> None:
         """Send one turn's worth of events."""
         most = TURN_WORK_MAX // EVENT_WORK
         ready = self._feeds.ready

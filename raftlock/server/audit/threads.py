@@ -224,5 +224,5 @@ class AuditThreads:
             connection.send(handshake.encode(handshake.AuditPart(*read)))
             connection.close()
             return
-        self._replica.admission.records.done(read)
+        self._replica.audit_queries.done(read)
         self._node.wake()

@@ -99,7 +99,7 @@ class Peers:
     # Membership
 
     def follow(self) -> None:
-        """Adjust the connections to Raft's current membership. Called after every turn."""
+        """Adjust the connections to Raft's current membership. Called regularly."""
         replica = self._node.replica
         if replica is None:
             return

@@ -19,7 +19,6 @@ async def drain(
     """Transfer leadership and let the requests in flight finish."""
     transfers = replica.transfers
     if transfers.leave():
-        replica.ticks.hasten()
         wake()
         await _until(lambda: replica.ready and not transfers.in_progress, TRANSFER_TIMEOUT_S)
     # Gateways go first, because they send new requests to withdraw their clients' waits.

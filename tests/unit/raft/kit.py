@@ -231,7 +231,6 @@ class Cluster:
             self._check_durable(raft)
             if not ready.elected:
                 break
-        assert not raft.has_ready, "nothing is ready right after a Ready"
         again = raft.ready()
         assert (again.write, again.messages, again.committed) == (None, [], [])
         durable = raft.state.durable_number

@@ -59,18 +59,16 @@ def entries_sent(raft: Raft, to: int) -> list[list[int]]:
     return [[e.index for e in m.entries] for m in messages if m.entries]
 
 
-def test_round_or_proposal_makes_the_leader_ready() -> None:
-    """A leader that has just given a Ready has none; a round and a proposal each make one."""
-    raft = windowed()
-    seen = [raft.has_ready]
+def test_round_or_proposal_wakes_the_caller() -> None:
+    raft, woken = windowed(), []
+    raft.wake = lambda: woken.append(raft.last_index)
+    before = raft.last_index
 
     raft.start_round()
-    seen.append(raft.has_ready)
     raft.ready()
     raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
-    seen.append(raft.has_ready)
 
-    assert seen == [False, True, True]
+    assert woken == [before, before + 1]
 
 
 # the window (decision 4)
@@ -360,11 +358,11 @@ def test_reply_without_new_information_can_be_deferred() -> None:
     raft = windowed()
     same = AppendEntriesResult(term=raft.term, success=True, match_index=raft.last_index)
     refusal = AppendEntriesResult(term=raft.term, success=False, match_index=Index(0))
-    idle = [raft.is_echo(NodeId(2), message) for message in (same, refusal)]
+    idle = [raft.is_redundant(NodeId(2), message) for message in (same, refusal)]
     index = raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
-    unsent = raft.is_echo(NodeId(2), same)
+    unsent = raft.is_redundant(NodeId(2), same)
     raft.ready()
     news = AppendEntriesResult(term=raft.term, success=True, match_index=index)
-    sent = [raft.is_echo(NodeId(2), message) for message in (same, news)]
+    sent = [raft.is_redundant(NodeId(2), message) for message in (same, news)]
 
     assert (idle, unsent, sent) == ([True, False], False, [True, False])

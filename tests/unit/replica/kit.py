@@ -170,7 +170,7 @@ class Nodes:
             self.jobs[i] += effects.jobs
             self.record_jobs += effects.record_jobs
             for asked in effects.identify_jobs:
-                self.replicas[i].admission.identifications.done(asked, "Connection refused")
+                self.replicas[i].identifications.done(asked, "Connection refused")
             self._do_jobs(i)
             for peer, payload in effects.peer_frames:
                 if (i, peer) not in self.cut and peer in self.replicas:

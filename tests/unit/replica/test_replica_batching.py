@@ -3,8 +3,8 @@
 import pytest
 
 from raftlock.replica.apply import applier
-from raftlock.replica.leader.proposer import KEEP_ALIVE_ROUNDS_US
-from raftlock.replica.ticks import PUT_OFF_SIZE, TURN_EVERY_US
+from raftlock.replica.leader.proposer import KEEP_ALIVE_ROUNDS_US, TURN_EVERY_US
+from raftlock.replica.replica import PUT_OFF_SIZE
 from raftlock_wire.codec import pack
 from raftlock_wire.limits import FRAME_KEPT_SIZE
 from raftlock_wire.messages import Op
@@ -137,13 +137,13 @@ def test_a_leader_that_is_deposed_as_its_heartbeat_is_due_begins_no_round() -> N
 def test_only_a_deferrable_keep_alive_skips_the_wakeup() -> None:
     """Not one that has other requests beside it, that a follower passes on, or that would get a round at once."""
     nodes, _, session = just_kept_alive()
-    leader, follower = (nodes.replicas[node].ticks for node in (nodes.leader(), nodes.follower()))
+    leader, follower = (nodes.replicas[node] for node in (nodes.leader(), nodes.follower()))
     alone, release = keep_alive(4, session), (RELEASE, 5, "r", 1)
-    worth = [leader.is_worth_turn(pack(frame)) for frame in ([alone], [alone, release], [release])]
+    worth = [leader.needs_turn(pack(frame)) for frame in ([alone], [alone, release], [release])]
 
     nodes.run(KEEP_ALIVE_ROUNDS_US // MS)
 
-    worth += [ticks.is_worth_turn(pack([alone])) for ticks in (leader, follower)]
+    worth += [one.needs_turn(pack([alone])) for one in (leader, follower)]
     assert worth == [False, True, True, True, True]
 
 
@@ -155,7 +155,7 @@ def test_keep_alives_do_not_pile_up_without_a_turn() -> None:
     for _ in range(PUT_OFF_SIZE // FRAME_KEPT_SIZE):
         replica.client_frame(conn, frame)
 
-    assert replica.ticks.is_worth_turn(frame)
+    assert replica.needs_turn(frame)
 
 
 @pytest.mark.parametrize("other", [(int(Op.CHECK), 5, "r", 1), (RELEASE, 5, "r", 1)])

@@ -294,11 +294,10 @@ def test_input_queued_at_an_election_precedes_the_new_leaders_deadlines() -> Non
     """Its stamp was of the clock that the election replaced: it must neither hold expiry back nor be overtaken (L3, L7)."""
     inbox = Inbox()
     origin = ClientConnection(node=NO_NODE, conn_id=5, principal="", address="c")
-    inbox.end_turn(7_000 * MS)
     for _ in range(limits.TURN_FRAMES_FEW):
-        inbox.add(origin, b"before the election")
+        inbox.add(origin, b"before the election", 7_000 * MS)
     inbox.elected(1_000 * MS)
-    inbox.add(origin, b"after it")
+    inbox.add(origin, b"after it", 1_000 * MS)
     handled_until = []
     for _ in range(limits.TURN_FRAMES_FEW + 1):
         inbox.drain(lambda *_: limits.TURN_WORK_MAX, holds_back=False)

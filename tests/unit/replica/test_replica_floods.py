@@ -62,7 +62,7 @@ def test_deadlines_of_a_leadership_are_freed_in_slices(monkeypatch: pytest.Monke
     nodes.isolate(leader)
     nodes.until(lambda: not replica.is_leader)
     at_once = len(replica.leadership.leases.waits)
-    turns = nodes.until(lambda: not replica.applier.wants_turn)
+    turns = nodes.until(lambda: not replica.applier.deferred_free)
 
     assert (before, at_once) == (200, 0)
     assert turns >= 200 // 10 - 1

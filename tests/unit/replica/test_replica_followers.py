@@ -148,6 +148,9 @@ def test_clients_of_a_follower_hear_that_the_same_node_leads_again() -> None:
     nodes.frozen = {i for i in nodes.replicas if i != leader}
     nodes.until(lambda: not nodes.replicas[leader].is_leader)
     nodes.frozen = {follower}
+    nodes.step()
+    (third,) = nodes.replicas.keys() - {leader, follower}
+    nodes.replicas[third].raft.state.election_deadline_us += 10_000_000
     again = nodes.lead()
     nodes.run(3)
     nodes.frozen = set()

@@ -73,8 +73,8 @@ def test_a_foreign_name_cannot_hide_behind_an_own_one():
     twice = messages(served.send(connection, pack(same_id)))
 
     assert both[1:4] == (Status.BAD_REQUEST, False, "claims")
-    assert [answer[1] for answer in twice] == [Status.BAD_REQUEST] * 2
-    assert {replica.table.lock_count for replica in served.replicas.values()} == {0}
+    assert [answer[1] for answer in twice] == [Status.BAD_REQUEST, Status.OK]
+    assert {replica.table.lookup(FOREIGN) for replica in served.replicas.values()} == {None}
 
 
 def test_no_name_is_served_before_the_shard_has_joined():

@@ -379,7 +379,7 @@ def _quotas(r: Recorder) -> None:
     *_, token, rev = r.acquire("", (session, 0, 1), "order:1", ttl_ms=5_000)
     limits = {"locks": 1, "ttl_ms": 10_000, "requests_per_second": 1}
     quotas = Quotas([QuotaRule(frozenset({"*"}), limits)])
-    r.served.replicas[r.node].admission.quotas.configure(quotas)
+    r.served.replicas[r.node].quotas.configure(quotas)
     r.acquire("acquire over the principal's quota", (session, 1, 1), "order:2", ttl_ms=5_000)
     r.ask("change ttl over the principal's quota", Op.CHANGE_TTL, "order:1", token, 20_000, rev)
     r.ask("", Op.GET, "free", False)

@@ -145,12 +145,12 @@ class Served:
         for audit_job in effects.audit_jobs:
             replica.audit_job_done(audit_job, self._auditors[i].run(audit_job))
         for records_job in effects.record_jobs:
-            replica.admission.records.done(self._readers[i].run(records_job))
+            replica.audit_queries.done(self._readers[i].run(records_job))
         for asked in effects.identify_jobs:
             found = (
                 STRANGER if asked.peer_address == STRANGER.peer_address else "Connection refused"
             )
-            replica.admission.identifications.done(asked, found)
+            replica.identifications.done(asked, found)
         self._carry(i, effects)
         return bool(
             effects.jobs

@@ -13,15 +13,17 @@ from raftlock.locks.snapshot import chunks
 from raftlock.locks.store.encoding import Stored
 from raftlock.locks.store.name_index import NameIndex
 from raftlock.raft import PeerView, Ready, Role
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leases.clock import STALL_US, LeaseClock
 from raftlock.replica.members.transfers import Transfers
 from raftlock.replica.peer_messages import encode_forward
 from raftlock.replica.replica import Replica
-from raftlock.replica.ticks import Ticks
+from raftlock.replica.scheduler import Scheduler, Task, wake_nobody
 from raftlock.replica.watches.history import History
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind
@@ -59,6 +61,7 @@ class AbstractLog:
         self.durable_commit_index = Index(0)
         """Always 0: nodes in these worlds never restart, so they do not persist the commit index."""
         self.next_deadline_us = 1 << 62
+        self.wake = wake_nobody
 
     # Called by the world
 
@@ -124,14 +127,11 @@ class AbstractLog:
         self.round += 1
         return self.round
 
-    @property
-    def has_ready(self) -> bool:
-        """Return whether anything happened since the last Ready."""
-        return self._elected or self._stepped_down or self._handed < self.commit_index
-
     def ready(self) -> Ready:
         """Return what happened since the last call."""
         ready = Ready(
+            term=self.term,
+            leader_id=self.leader_id,
             committed=self.log[self._handed : self.commit_index],
             round_confirmed=self.answered if self.role is Role.LEADER else 0,
             elected=self._elected,
@@ -205,7 +205,7 @@ class LeaseNode:
                 logged_renewal_ttl_ms=60_000,
                 election_min_us=1 << 62,
                 first_version=max(VERSIONS),
-                tick_us=0,
+                check_every_us=0,
             ),
             raft=self._raft,  # type: ignore[arg-type]  # the abstract log stands in for Raft
             table=SmallTable(),
@@ -240,6 +240,7 @@ class LeaseNode:
                 raise ValueError(f"{given[0]!r} is not an input of a node")
         # A new node has had no turn yet, so the time that it missed does not count as a stall.
         self._now_us = given[-1]
+        raft.wake()
         self._turns()
         return self._taken()
 
@@ -313,8 +314,9 @@ def _omit(painter: Painter, thing: Any) -> Any:
 
 WAYS: dict[type, Way] = {
     SmallTable: _draw_table,
-    LeaseClock: without("longest_gap_us"),
-    Replica: without("_may_be_due"),
+    LeaseClock: without("longest_gap_us", "previous_us"),
+    Proposer: without("_has_due"),
+    Applier: without("unmaintained_count"),
     Leadership: without("_answers_left"),
     Renewals: without("_work_left", "_answers_left", "_handled_us"),
     ReplicaConfig: _omit,
@@ -322,12 +324,13 @@ WAYS: dict[type, Way] = {
     Transfers: _omit,
     History: _omit,
     NameIndex: _omit,
-    Ticks: _omit,
+    Scheduler: _omit,
+    Task: _omit,
 }
 """State left out of fingerprints.
 
 The name index has no effect on a table this small, the configuration is constant, nobody watches,
-no turn reaches its budget of renewals, and every turn is a tick.
+no turn reaches its budget of renewals, and every turn looks at the deadlines.
 """
 
 

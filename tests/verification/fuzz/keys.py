@@ -7,8 +7,6 @@ from raftlock.audit.segments.format import Record
 from raftlock.audit.segments.results import encode_results
 from raftlock.locks import KEYS_SINCE, LockTable
 from raftlock.locks.keys.reads import KeyReads
-from raftlock.replica.clients.decode import decode_frame
-from raftlock.replica.clients.frames import QUEUE_FULL, classify
 from raftlock.replica.watches.keys.watcher import Compacted, KeyWatcher
 from raftlock_wire import requests as r
 from raftlock_wire.entry import Entry, EntryKind
@@ -29,7 +27,13 @@ from raftlock_wire.keys import (
 )
 from raftlock_wire.own import pack_own
 from tests.verification.fuzz.judge import Target
-from tests.verification.fuzz.wire import NESTED_MEMORY, TOKEN, check_snapshot, logged_group
+from tests.verification.fuzz.wire import (
+    NESTED_MEMORY,
+    TOKEN,
+    admitted_of,
+    check_snapshot,
+    logged_group,
+)
 
 _FIRST = Range(b"m/", b"m0", 1, 0, SortOrder.ASCEND, SortTarget.CREATE)
 _IS_ABSENT = Compare(b"m/2", b"", CompareTarget.CREATE, CompareResult.EQUAL)
@@ -71,7 +75,7 @@ check(
 
 def _gateway_frame(data: bytes) -> bytes:
     """Carry out the requests that pass admission, and return the answers."""
-    found, _ = classify(data, decode_frame(data, keys=True), (), 1_000, QUEUE_FULL)
+    found = admitted_of(data, (), keys=True)
     table = LockTable()
     for index, requests in enumerate(KEY_LOG, 1):
         table.apply(index, 0, 0, (("", "host", *requests),))

@@ -1,13 +1,14 @@
 """Fuzz targets for external input: client and peer frames, HTTP requests and the configuration."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any
 
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.local.acquire import acquire_fields
 from raftlock.locks import VERSIONS, LockTable, listing
+from raftlock.locks.operations import OPERATIONS
 from raftlock.raft import (
     AppendEntries,
     AppendEntriesResult,
@@ -21,7 +22,7 @@ from raftlock.raft import (
 )
 from raftlock.replica import handshake, peer_messages
 from raftlock.replica.clients.decode import Malformed, decode_frame
-from raftlock.replica.clients.frames import QUEUE_FULL, ClassifiedFrame, classify
+from raftlock.replica.clients.frames import Frame
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, example
 from raftlock.server.config.toml_file import parse
@@ -163,15 +164,27 @@ def _request(data: bytes) -> tuple[Any, ...]:
     return request
 
 
-def _client_frame(data: bytes) -> ClassifiedFrame:
-    """Decode, validate and classify a client's frame, and check what a follower would forward."""
-    messages = decode_frame(data)
-    _check_decoded(data, messages)
-    found, refusals = classify(data, messages, {1}, 1_000, QUEUE_FULL)
+def admitted_of(data: bytes, sessions: Container[int], *, keys: bool = False) -> Frame:
+    """Return a frame without its malformed requests, and those of other sessions."""
+    found = Frame(data, decode_frame(data, keys=keys))
+    found.drop(
+        one
+        for one in found.requests
+        if type(one) is Malformed
+        or (OPERATIONS[type(one)].in_session and one.session not in sessions)
+    )
+    found.repack()
+    return found
+
+
+def _client_frame(data: bytes) -> Frame:
+    """Decode and validate a client's frame, and check what a follower would forward."""
+    _check_decoded(data, decode_frame(data))
+    found = admitted_of(data, {1})
     admitted = [request.fields() for request in (*found.logged, *found.unlogged)]
     check(
-        len(admitted) + len(refusals) == len(messages),
-        "each request is admitted or refused exactly once",
+        len(admitted) == len(found.requests),
+        "each admitted request is either logged or not",
     )
     forwarded = [from_fields(values).fields() for values in unpack(found.payload)]
     check(
@@ -194,7 +207,7 @@ def _check_decoded(data: bytes, messages: Sequence[Request | Malformed]) -> None
 
 def _applied(data: bytes) -> Any:
     """Apply the requests that pass admission, from their bytes as every node would."""
-    found, _ = classify(data, decode_frame(data), {1, 2}, 1_000, QUEUE_FULL)
+    found = admitted_of(data, {1, 2})
     table = LockTable()
     table.apply(1, 0, 0, (("", "", Genesis(0, TOKEN, 60_000), SetVersion(0, max(VERSIONS))),))
     table.apply(2, 0, 0, (("", "host", *map(from_fields, _BEFORE)),))
@@ -212,7 +225,7 @@ def _applied(data: bytes) -> Any:
     return pack_own((applied.answers, applied.effects))
 
 
-def logged_group(found: ClassifiedFrame) -> bytes:
+def logged_group(found: Frame) -> bytes:
     """Return a batch that holds the logged requests of one frame."""
     group = array_header(2 + len(found.logged)) + pack("") + pack("host") + found.encode_logged()
     return array_header(1) + group

@@ -85,8 +85,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEADING}._answer",
-                "self.forbidden.append((read.origin, answer))",
-                "self.forbidden.append((read.origin, answer))\n"
+                "self._forbidden(read.origin, answer)",
+                "self._forbidden(read.origin, answer)\n"
                 "                self.routes.lead(request.session, read.origin)",
             ),
         ),

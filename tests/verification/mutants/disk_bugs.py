@@ -182,6 +182,6 @@ BUGS: tuple[Mutant, ...] = (
                 "if not self._proposer.on_trial",
             ),
         ),
-        directed="unit/replica/leader/test_slow_disk.py::test_stall_of_all_disks_causes_no_leadership_transfer",
+        directed="unit/replica/members/test_slow_disk.py::test_stall_of_all_disks_causes_no_leadership_transfer",
     ),
 )

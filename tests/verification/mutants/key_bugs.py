@@ -86,9 +86,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a linearizable read misses an acknowledged write (guarantee 1)",
         edits=(
             Edit(
-                "raftlock.replica.admission.local:LocalRequests.handle",
-                "type(request) is ReadKeys and request.stale",
-                "type(request) is ReadKeys",
+                "raftlock.replica.admission.local:is_local",
+                'getattr(request, "stale", False)',
+                'getattr(request, "stale", False) or type(request).__name__ == "ReadKeys"',
             ),
         ),
     ),

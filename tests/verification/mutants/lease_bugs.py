@@ -2,7 +2,8 @@
 
 from tests.verification.mutants.planting import Edit, Mutant
 
-_REPLICA = "raftlock.replica.replica:Replica"
+_CONSENSUS = "raftlock.replica.consensus:Consensus"
+_PROPOSER = "raftlock.replica.leader.proposer:Proposer"
 _LEADING = "raftlock.replica.leader.leadership:Leadership"
 _DUE = "raftlock.replica.leader.due_commands:DueCommands"
 _RENEWALS = "raftlock.replica.leader.renewals:Renewals"
@@ -24,11 +25,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a new leader answers reads and renewals before applying an entry of its own term (L5)",
         edits=(
             Edit(
-                f"{_REPLICA}._elected",
-                "    if not self.table.initialised:",
-                "    self.leadership.serving = self.table.initialised\n"
-                "    self.leadership.leases.start_arming(self.table)\n"
-                "    if not self.table.initialised:",
+                f"{_CONSENSUS}._elected",
+                "    if not self._applier.table.initialised:",
+                "    self._leadership.serving = self._applier.table.initialised\n"
+                "    self._leadership.leases.start_arming(self._applier.table)\n"
+                "    if not self._applier.table.initialised:",
             ),
         ),
         directed="unit/replica/test_replica_failovers.py::test_a_new_leader_answers_nothing_before_it_has_applied_an_entry_of_its_own",
@@ -43,7 +44,7 @@ BUGS: tuple[Mutant, ...] = (
                 "(self._asked[-1][1] if self._asked else self._fresh).append(waiting)",
             ),
         ),
-        directed="unit/replica/disk/test_rounds_and_outbox.py::test_read_after_a_round_began_waits_for_the_next_round",
+        directed="unit/replica/clients/test_rounds_and_outbox.py::test_read_after_a_round_began_waits_for_the_next_round",
     ),
     Mutant(
         name="a renewal while an Expire of its lease is in flight",
@@ -170,9 +171,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a new leader's lease clock ignores later timestamps that it has not applied yet (L7)",
         edits=(
             Edit(
-                f"{_REPLICA}._elected",
-                "self.leadership.begin(stamp_us)",
-                "self.leadership.begin(self.table.stamp_us)",
+                f"{_CONSENSUS}._elected",
+                "self._leadership.begin(stamp_us)",
+                "self._leadership.begin(self._applier.table.stamp_us)",
             ),
         ),
         directed="sim/test_directed.py::test_a_new_leader_counts_leases_from_the_highest_stamp_of_its_log",
@@ -182,9 +183,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="leases count from the campaign, though the old leader may have confirmed renewals until the election (L5)",
         edits=(
             Edit(
-                f"{_REPLICA}._elected",
-                "self.leadership.begin(stamp_us)",
-                "self.leadership.begin(stamp_us - 100_000)",
+                f"{_CONSENSUS}._elected",
+                "self._leadership.begin(stamp_us)",
+                "self._leadership.begin(stamp_us - 100_000)",
             ),
         ),
         profiles=("default", "clock", "everything"),
@@ -195,8 +196,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.replica.leases.clock:LeaseClock.continue_from",
-                "self.stamp_us = stamp_us",
-                "self.stamp_us = max(self.stamp_us, stamp_us)",
+                "self.previous_us = stamp_us",
+                "self.previous_us = max(self.stamp_us, stamp_us)",
             ),
         ),
         directed="unit/replica/leases/test_lease_clock.py::test_new_leader_continues_the_lease_clock_from_the_log",
@@ -207,8 +208,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.replica.leases.clock:LeaseClock.continue_from",
-                "self.stamp_us = stamp_us",
-                "self.stamp_us = 0",
+                "self.previous_us = stamp_us",
+                "self.previous_us = 0",
             ),
         ),
     ),
@@ -255,14 +256,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="the clock is read before the input instead of after it, so a lease is too short (L4)",
         edits=(
             Edit(
-                f"{_REPLICA}.turn",
-                "    stamp_us = self.clock.read(now_us)",
-                "    early_us = self.clock.stamp_us\n    stamp_us = self.clock.read(now_us)",
-            ),
-            Edit(
-                f"{_REPLICA}.turn",
-                "self.admission.turn(stamp_us, now_us)",
-                "self.admission.turn(early_us, now_us)",
+                "raftlock.replica.admission.admission:Admission._dispatch",
+                "view.clock.stamp_us",
+                "view.clock.previous_us",
             ),
         ),
         profiles=("default", "clock"),
@@ -374,9 +370,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="leases end before their TTL, which uses up the client's safety margin (guarantee 3)",
         edits=(
             Edit(
-                f"{_REPLICA}._propose",
-                "self.leadership.due.propose(table, stamp_us, self._handled_until_us(stamp_us))",
-                "self.leadership.due.propose(table, stamp_us + 50_000, stamp_us + 50_000)",
+                f"{_PROPOSER}._collect_due",
+                "leadership.due.propose(table, stamp_us, self._handled_until_us(stamp_us))",
+                "leadership.due.propose(table, stamp_us + 50_000, stamp_us + 50_000)",
             ),
         ),
         profiles=("clock", "everything"),
@@ -530,23 +526,21 @@ BUGS: tuple[Mutant, ...] = (
         profiles=("network", "everything"),
     ),
     Mutant(
-        name="deadlines looked at by ticks alone",
-        breaks="no lease ends while every tick coincides with a WAL write (guarantee 4)",
-        edits=(
-            Edit(f"{_REPLICA}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
-        ),
-        directed="unit/replica/test_ticks.py::test_expiries_due_during_a_write_join_the_next_entry",
+        name="deadlines looked at only periodically",
+        breaks="no lease ends while every check coincides with a WAL write (guarantee 4)",
+        edits=(Edit(f"{_PROPOSER}._collect_due", "task.retry()", "pass"),),
+        directed="unit/replica/test_scheduler.py::test_expiries_due_during_a_write_join_the_next_entry",
     ),
     Mutant(
-        name="no tick after the last turn",
-        breaks="a new timer does not fire until unrelated input wakes the node",
+        name="no check after a new wait",
+        breaks="a short wait on an idle leader lasts until the next heartbeat",
         edits=(
             Edit(
-                "raftlock.replica.ticks:Ticks.after_tick",
-                "min(wake_us, now_us + 2 * self._interval_us)",
-                "wake_us",
+                f"{_PROPOSER}.follow",
+                "elif applied.queued:",
+                "elif False:",
             ),
         ),
-        directed="unit/replica/test_ticks.py::test_node_ticks_once_after_activity_and_then_sleeps",
+        directed="unit/replica/test_scheduler.py::test_short_wait_on_an_idle_leader_times_out_promptly",
     ),
 )

@@ -3,7 +3,7 @@
 from tests.verification.mutants.planting import Edit, Mutant
 
 _MEMBERS = "raftlock.replica.members.membership"
-_DIRECTED = "unit/replica/leader/test_replica_members.py::"
+_DIRECTED = "unit/replica/members/test_replica_members.py::"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(

@@ -20,7 +20,7 @@ BUGS = (
     Mutant(
         name="a shard serves before it has joined",
         breaks="a shard that lost its data grants locks that are still held",
-        edits=(Edit("raftlock.replica.shards:refusals_by_placement", "placement.serves", "True"),),
+        edits=(Edit("raftlock.replica.shards:refusal_by_placement", "placement.serves", "True"),),
         directed=f"{_REFUSALS}test_no_name_is_served_before_the_shard_has_joined",
     ),
     Mutant(
@@ -74,7 +74,7 @@ BUGS = (
     Mutant(
         name="an unconfirmed shard renews",
         breaks="a lease of a replaced shard outlasts its successor's wait",
-        edits=(Edit("raftlock.replica.shards:refusals_by_placement", "serves and _resumes(request, table)", "False"),),
+        edits=(Edit("raftlock.replica.shards:refusal_by_placement", "serves and _resumes(request, table)", "False"),),
         directed=_UNCONFIRMED,
     ),
 )  # fmt: skip

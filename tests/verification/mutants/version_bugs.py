@@ -23,7 +23,7 @@ BUGS = (
         name="what a member said outlives its link",
         breaks="a downgraded node is still assumed to support the new version",
         edits=(Edit(f"{_VERSIONS}.lost", "self._announced.pop(peer, None)", "self._announced.get(peer, None)"),),
-        directed="unit/replica/leader/test_member_versions.py::test_reported_version_is_dropped_with_the_link",
+        directed="unit/replica/members/test_member_versions.py::test_reported_version_is_dropped_with_the_link",
     ),
     Mutant(
         name="an unknown version skipped",
@@ -71,6 +71,6 @@ BUGS = (
         name="a version raised again and again",
         breaks="the leader logs the same version switch repeatedly until it is applied",
         edits=(Edit(f"{_VERSIONS}.to_raise", "    self.proposed = supported\n", ""),),
-        directed="unit/replica/leader/test_member_versions.py::test_version_is_raised_once_to_the_highest_common_one",
+        directed="unit/replica/members/test_member_versions.py::test_version_is_raised_once_to_the_highest_common_one",
     ),
 )  # fmt: skip

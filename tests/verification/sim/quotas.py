@@ -22,7 +22,7 @@ def set_quotas(nodes: Iterable[SimNode], quotas: Quotas | None) -> None:
     for node in nodes:
         if node.replica is not None:
             _check_usage(node, node.replica.table)
-            node.replica.admission.quotas.configure(quotas)
+            node.replica.quotas.configure(quotas)
 
 
 def _check_usage(node: SimNode, table: LockTable) -> None:

@@ -7,7 +7,7 @@ from msgspec.msgpack import Decoder
 
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.rpc import Code, RpcError
-from raftlock.replica.admission.table_checks import OLD_VERSION
+from raftlock.replica.admission.checks import OLD_VERSION
 from raftlock.replica.clients.frames import DISK_FULL, QUEUE_FULL
 from raftlock_wire import quotas
 from raftlock_wire import requests as r

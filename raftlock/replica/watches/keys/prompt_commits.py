@@ -6,7 +6,9 @@ for that. It costs a round of messages, so a leader does it only while a followe
 
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.effects import Effects, PeerFrame
+from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NO_NODE, NodeId
 
 ASK_EVERY_US = 500_000
@@ -16,8 +18,11 @@ ASKED_FOR_US = 3 * ASK_EVERY_US
 class PromptCommits:
     """The follower's request, and the leader's response to it."""
 
-    def __init__(self, *, raft: Raft, effects: Effects) -> None:
+    def __init__(
+        self, scheduler: Scheduler, *, raft: Raft, applier: Applier, effects: Effects
+    ) -> None:
         self._raft = raft
+        self._applier = applier
         self._effects = effects
         self._asked_term = 0
         self._ask_again_us = 0
@@ -28,6 +33,7 @@ class PromptCommits:
         self._revision = 0
         self._index = 0
         """The commit index when the key space was first seen at that revision."""
+        self._task = scheduler.task(self._run, Stage.PROPOSE)
 
     def ask(self, now_us: int) -> None:
         """Tell the leader that this node has watches, unless it was told lately."""
@@ -40,14 +46,19 @@ class PromptCommits:
         self._asked_term, self._ask_again_us = raft.term, now_us + ASK_EVERY_US
         self._effects.peer_frames.append(PeerFrame(leader, peer_messages.encode_watches_keys()))
 
-    def asked(self, peer: NodeId, now_us: int) -> None:
+    def asked(self, peer: NodeId, _nothing: object, now_us: int) -> None:
         """Handle a follower's request. The change that it waits for may be committed already."""
         if peer not in self.askers:
             self.untold.add(peer)
         self.askers[peer] = now_us + ASKED_FOR_US
+        self._task.wake()
 
-    def turn(self, revision: int, now_us: int) -> None:
+    def _run(self, now_us: int) -> None:
         """Send the commit index if the key space has changed. A new entry carries it for free."""
+        if not self.askers:
+            return
+        self._task.retry()
+        revision = self._applier.table.keys.revision
         progress = self._raft.state.progress if self._raft.role is Role.LEADER else {}
         for peer, until_us in list(self.askers.items()):
             if now_us >= until_us or peer not in progress:

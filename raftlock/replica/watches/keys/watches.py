@@ -11,6 +11,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from itertools import chain, islice
 
+from raftlock.locks import Applied
 from raftlock.locks.keys.space import KeySpace
 from raftlock.replica.access.authorization import may_use_keys
 from raftlock.replica.apply.applier import Applier
@@ -18,13 +19,16 @@ from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.frames import bad_request
 from raftlock.replica.clients.outbox import Outbox
+from raftlock.replica.scheduler import SLACK_US, Scheduler, Stage
 from raftlock.replica.watches.cut_off import WHY_CUT_OFF, CutOff
 from raftlock.replica.watches.keys.idle import IdleWatchers
+from raftlock.replica.watches.keys.prompt_commits import PromptCommits
 from raftlock.replica.watches.keys.watcher import EVENT_OVERHEAD_SIZE, Compacted, KeyWatcher
-from raftlock.replica.watches.watches import EVENT_WORK, TURN_WORK_MAX
+from raftlock.replica.watches.watches import EVENT_WORK, REVIEW_EVERY_US, TURN_WORK_MAX
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, NoQuorum, QuotaExceeded
+from raftlock_wire.entry import Entry
 from raftlock_wire.keys import KeyEvent, KeysAnswer, KeysWatched, KeyWatchEnd
 from raftlock_wire.requests import AckKeyEvents, CancelKeyWatch, FlushKeyWatch, WatchKeys
 
@@ -56,15 +60,18 @@ class KeyWatches:
 
     def __init__(
         self,
+        scheduler: Scheduler,
         *,
         applier: Applier,
         cut_off: CutOff,
+        prompt_commits: PromptCommits,
         clients: Clients,
         outbox: Outbox,
         counters: Counters | None,
     ) -> None:
         self._applier = applier
         self._cut_off = cut_off
+        self._prompt_commits = prompt_commits
         self._clients = clients
         self._outbox = outbox
         self._counters = counters
@@ -77,11 +84,16 @@ class KeyWatches:
         self._space: KeySpace | None = None
         self._revision = 0
         """No idle watch has an event up to this revision of that key space."""
+        self._events: list[KeyEvent] = []
+        """What has been applied since."""
+        self._task = scheduler.task(self._run, Stage.WATCHES)
+        self.wake = self._task.wake
 
     # Requests
 
     def handle(self, origin: ClientConnection, request: KeyWatchRequest, now_us: int) -> Answer:
         """Answer a request. A watch's event follows in its turn."""
+        self._task.wake()
         if isinstance(request, WatchKeys):
             return self._refusal(origin, request, now_us) or self._open(origin, request)
         subscriber = self._subscribers.get(origin.conn_id)
@@ -117,7 +129,8 @@ class KeyWatches:
             if conn_id not in self._subscribers:
                 self._subscribers[conn_id] = _Subscriber(origin)
             if not self.count:
-                self._applier.key_events = []
+                self._applier.observers.append(self)
+                self._applier.is_awaited = True
             self.count += 1
             watcher = KeyWatcher(conn_id, request, request.start_revision or revision + 1)
             self._subscribers[conn_id].watchers[request.watch] = watcher
@@ -141,6 +154,7 @@ class KeyWatches:
     def rights_changed(self) -> None:
         """Give every watch a turn, in which its client's rights are checked."""
         self._wake(self._idle.take_all())
+        self._task.wake()
 
     def _close(self, watcher: KeyWatcher) -> None:
         subscriber = self._subscribers[watcher.conn_id]
@@ -149,9 +163,22 @@ class KeyWatches:
         self._idle.remove(watcher)
         self.count -= 1
         if not self.count:
-            self._applier.key_events = self._space = None
+            self._applier.observers.remove(self)
+            self._applier.is_awaited, self._space, self._events = False, None, []
 
     # Waking
+
+    def applied(self, entry: Entry, applied: Applied) -> None:
+        """Collect an entry's changes of keys."""
+        del entry
+        if applied.key_events or self._applier.table.keys is not self._space:
+            self._events += applied.key_events
+            self._task.wake()
+
+    def installed(self, index: int) -> None:
+        """Continue after a snapshot."""
+        del index
+        self._task.wake()
 
     def _make_ready(self, watcher: KeyWatcher) -> None:
         subscriber = self._subscribers[watcher.conn_id]
@@ -166,7 +193,7 @@ class KeyWatches:
 
     def _follow_changes(self) -> None:
         """Wake the idle watches that what was applied since the last call may concern."""
-        space, events = self._applier.table.keys, self._applier.key_events
+        space, events = self._applier.table.keys, self._events
         if space is not self._space:
             # A snapshot or a recovery has replaced it, with no events for what changed.
             self._wake(self._idle.take_all())
@@ -174,20 +201,20 @@ class KeyWatches:
             for watcher, revision in self._idle.take_changed(events):
                 watcher.start = max(watcher.start, revision)
                 self._make_ready(watcher)
-        self._applier.key_events = []
-        self._space, self._revision = space, space.revision
+        self._space, self._revision, self._events = space, space.revision, []
 
     # The turn
 
-    @property
-    def wake_us(self) -> int | None:
-        """Return when a watch next needs a turn, or None if there is no watch."""
-        if not self.count:
-            return None
-        return 0 if self._turns else self._cut_off.due_us
+    def _run(self, now_us: int) -> None:
+        if self.count:
+            self._prompt_commits.ask(now_us)
+            self._send_events(now_us)
+        if self.count:
+            self._task.wake_at(now_us if self._turns else self._cut_off.due_us)
+            self._task.wake_at(now_us + REVIEW_EVERY_US, SLACK_US)
 
-    def turn(self, now_us: int) -> None:
-        """Send one turn's worth of events. Call it only while a watch is open."""
+    def _send_events(self, now_us: int) -> None:
+        """Send one turn's worth of events."""
         self._follow_changes()
         if self._cut_off.holds(now_us):
             watchers = chain.from_iterable(

@@ -165,17 +165,13 @@ def test_a_refusal_names_the_field_and_the_request_if_it_can(
 
 
 @EITHER_ROLE
-def test_a_repeated_id_is_refused_in_a_mixed_frame(on_follower: bool) -> None:
-    """Every request gets an answer of its own, so none keeps its place among the open ones."""
+def test_every_request_with_a_repeated_id_is_answered(on_follower: bool) -> None:
+    """A follower matches the leader's answers by id, so it forwards only the first."""
     nodes, conn, _ = connected(on_follower=on_follower)
-    requests = ((GET, 5, "r", True), (RELEASE, 5, "r", 9), (RELEASE, 6, "r", 9))
+    requests = ((GET, 5, "r", True), (RELEASE, 5, "r", 9), (RELEASE, 5, "q", 9))
 
     answers, entries = exchange(nodes, conn, pack(requests))
 
-    assert [a[:2] for a in answers] == [
-        (5, Status.OK),
-        (5, Status.BAD_REQUEST),
-        (6, Status.NOT_HELD),
-    ]
-    assert answers[1][3] == "request_id"
-    assert logged(entries) == [requests[2]]
+    second = Status.BAD_REQUEST if on_follower else Status.NOT_HELD
+    assert [a[:2] for a in answers] == [(5, Status.OK), (5, Status.NOT_HELD), (5, second)]
+    assert logged(entries) == list(requests[1:2] if on_follower else requests[1:])

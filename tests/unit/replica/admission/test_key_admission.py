@@ -9,7 +9,7 @@ from msgspec.msgpack import encode
 
 from raftlock.replica.access.authorization import Rights, denied
 from raftlock.replica.clients import outbox
-from raftlock.replica.clients.frames import QUEUE_FULL, classify
+from raftlock.replica.clients.frames import Frame
 from raftlock.replica.replica import Replica
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
@@ -38,7 +38,7 @@ from raftlock_wire.requests import (
 )
 from raftlock_wire.status import Status
 from tests.unit.replica import kit
-from tests.unit.replica.admission.test_access import FILE, KEYS, NOTHING, Guarded, written
+from tests.unit.replica.access.test_access import FILE, KEYS, NOTHING, Guarded, written
 from tests.unit.replica.key_kit import Gateway
 from tests.unit.replica.kit import Nodes, renew
 
@@ -206,12 +206,18 @@ def test_a_shortage_refuses_growth_and_never_an_unlock(fill, monkeypatch):
     ],
     ids=["value", "compare", "parts"],
 )
-def test_a_large_write_takes_the_room_of_many(large):
+def test_a_large_write_takes_the_room_of_many(large, nodes, monkeypatch):
+    monkeypatch.setattr(limits, "ORDINARY_REQUESTS_MAX", 100)
+    gateway = Gateway(nodes)
     requests = [WriteKeys(1, large), WriteKeys(2, Put(b"b"))]
 
-    frame, refused = classify(encode(requests), requests, None, 100, QUEUE_FULL)
+    nodes.send_bytes(gateway.conn, encode(requests))
+    nodes.run(10)
 
-    assert (frame.sheddable, [answer.id for answer in refused]) == (101, [2])
+    assert Frame(b"", requests[:1]).sheddable == 101
+    assert [answer[0] for answer in nodes.took(gateway.conn) if answer[1] == Status.OVERLOADED] == [
+        2
+    ]
 
 
 # Answers

@@ -2,16 +2,14 @@
 
 from raftlock.replica.admission.leaderless import PendingForLeader
 from raftlock.replica.clients.connection import ClientConnection
-from raftlock.replica.clients.frames import ClassifiedFrame
+from raftlock.replica.clients.frames import Frame
 from raftlock_wire.ids import NO_NODE
 from tests.unit.instructions import counted
 
 
-def frame(size: int) -> ClassifiedFrame:
+def frame(size: int) -> Frame:
     """Return a frame of so many bytes."""
-    return ClassifiedFrame(
-        bytes(size), (), [], [], sheddable=0, extra_weight=0, sessions=[], plain=True
-    )
+    return Frame(bytes(size), ())
 
 
 def origins(count: int) -> list[ClientConnection]:

@@ -152,7 +152,7 @@ class Client:
         def all_answered() -> bool:
             while nodes.record_jobs:
                 page = RecordsRunner(None).run(nodes.record_jobs.pop())
-                nodes.replicas[self.node].admission.records.done(page)
+                nodes.replicas[self.node].audit_queries.done(page)
             received.extend(self._received())
             return len(received) >= len(requests) or self.conn in nodes.closed
 

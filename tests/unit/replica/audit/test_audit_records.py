@@ -40,15 +40,16 @@ def test_any_node_serves_pages_locally_one_at_a_time() -> None:
     """A follower too: nothing is forwarded, and the second page is read when the first was answered."""
     nodes = Nodes(3)
     nodes.lead()
+    nodes.run(40)
     follower = nodes.follower()
     conn = nodes.connect(follower)
     nodes.send(conn, asks(1), asks(2))
     nodes.run(2)
     first = list(nodes.record_jobs)
-    nodes.replicas[follower].admission.records.done(read_of(first[0]))
+    nodes.replicas[follower].audit_queries.done(read_of(first[0]))
     nodes.run(1)
     second = nodes.record_jobs[len(first) :]
-    nodes.replicas[follower].admission.records.done(read_of(second[0]))
+    nodes.replicas[follower].audit_queries.done(read_of(second[0]))
     nodes.run(1)
 
     assert [job.request.id for job in (*first, *second)] == [1, 2]
@@ -96,11 +97,11 @@ def test_nothing_is_read_for_a_closed_connection() -> None:
     nodes.run(2)
     nodes.replicas[leader].client_closed(gone)
     nodes.run(1)
-    nodes.replicas[leader].admission.records.done(read_of(nodes.record_jobs[0]))
+    nodes.replicas[leader].audit_queries.done(read_of(nodes.record_jobs[0]))
     nodes.run(2)
 
     assert [job.request.id for job in nodes.record_jobs] == [1, 3]
-    assert nodes.replicas[leader].admission.records.records == 0
+    assert nodes.replicas[leader].audit_queries.records == 0
 
 
 def answered(read: RecordsRead) -> Any:

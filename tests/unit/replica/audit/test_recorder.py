@@ -2,6 +2,7 @@
 
 from raftlock.audit import DROPPED, Finished, RetentionResult
 from raftlock.locks import Applied
+from raftlock.replica.apply import maintenance
 from raftlock.replica.audit.recorder import SHOW_AFTER_US, AuditRecorder
 from raftlock.replica.jobs.audit import AtLimitJob, RecordJob, ShippedJob
 from raftlock_wire.answers import Answer
@@ -55,7 +56,7 @@ def test_audit_full_setting_reaches_the_audit() -> None:
     wanted = ("drop_oldest", "refuse_acquires", "refuse_acquires", "drop_oldest")
     for tick, audit_full in enumerate(wanted, 1):
         replica.table.configure(replica.table.settings._replace(audit_full=audit_full))
-        jobs += replica.turn(1 + tick * replica.config.tick_us, 2).audit_jobs
+        jobs += replica.turn(1 + tick * maintenance.EVERY_US, 2).audit_jobs
 
     assert jobs == [AtLimitJob(refuse=True), AtLimitJob(refuse=False)]
 

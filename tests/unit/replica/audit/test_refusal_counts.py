@@ -182,7 +182,7 @@ def test_a_full_disk_has_no_room_for_reports() -> None:
     nodes.until(lambda: not nodes.replicas[1].log_writer.room)
     assert nodes.acquire(conn, session)[1] == OVERLOADED
     reported = (OVERLOADED, "queue", "", "h", 1)
-    nodes.replicas[1].refusals.reported(NodeId(2), WALL_US, [reported])
+    nodes.replicas[1].refusals.reported(NodeId(2), [(WALL_US, [reported])], 0)
     nodes.run(INTERVAL_MS + 3_000)
     during = logged(nodes)
     nodes.no_room.clear()

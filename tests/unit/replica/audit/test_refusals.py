@@ -6,14 +6,13 @@ import pytest
 
 from raftlock.replica import handshake
 from raftlock.replica.clients.connection import ClientConnection
-from raftlock.replica.clients.connections import Clients, refused_hello
+from raftlock.replica.clients.connections import refused_hello
 from raftlock.replica.clients.decode import decode_frame
-from raftlock.replica.clients.outbox import Outbox
 from raftlock.telemetry.metrics import CLIENT_REASONS, PEER_REASONS
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.messages import Op
-from tests.unit.replica.kit import CLUSTER_ID, members_of
+from tests.unit.replica.kit import CLUSTER_ID, make_replica, members_of
 from tests.unit.replica.test_handshake import CALLEE, CLUSTER, HELLO
 
 
@@ -38,7 +37,7 @@ def test_refused_hello_gets_a_readable_reason(
     requests: tuple[Any, ...], reason: str, words: str
 ) -> None:
     """No tuple of Python's, and a reason of the table."""
-    clients = Clients(node_id=NodeId(1), cluster_id=CLUSTER_ID, outbox=Outbox())
+    clients = make_replica(1, 3, logged_renewal_ttl_ms=60_000).clients
     origin = ClientConnection(node=NO_NODE, conn_id=1, principal="", address="a:1")
     answer = clients.hello(origin, decode_frame(pack(requests)), members_of(3), None)
 

@@ -5,6 +5,7 @@ import pytest
 from raftlock.replica.disk.log_writer import ROOM_EVERY_US, SEAL_AFTER_US, SLICE_EVERY_US, LogWriter
 from raftlock.replica.effects import Effects
 from raftlock.replica.jobs.disk import JobRunner, PrepareJob, WriteJob
+from raftlock.replica.scheduler import Scheduler
 from raftlock.storage import Store, StoreConfig
 from raftlock.storage.disk import Disk
 from raftlock.storage.wal import SLICE_SIZE, SPARE
@@ -25,7 +26,8 @@ class Node:
         config = StoreConfig(segment_size=slices * SLICE_SIZE)
         self._jobs = JobRunner(Store.open(disk, node_id=NODE, config=config)[0])
         self._effects = Effects()
-        self._log_writer = LogWriter(self._effects)
+        self._scheduler = Scheduler()
+        self._log_writer = LogWriter(self._scheduler, self._effects)
         self._now_us = 0
         self._written = 0
         self.slices_tried = 0
@@ -46,7 +48,7 @@ class Node:
     def rest(self) -> None:
         """Write nothing until the log is sealed."""
         self._now_us += SEAL_AFTER_US
-        self._log_writer.seal(self._now_us)
+        self._scheduler.run(self._now_us)
         self._do_jobs()
 
     def _do_jobs(self) -> None:

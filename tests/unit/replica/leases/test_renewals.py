@@ -172,12 +172,12 @@ def test_repeated_request_touches_no_individual_lease() -> None:
 
 def test_small_groups_count_towards_the_work_limit() -> None:
     """Each few leases of a request may have another ttl. Too few of one go alone."""
-    world = Story()
-    leases = world.nodes.replicas[world.leader].leadership.leases
     with (
         patch.object(renewing, "TOGETHER_MIN", 2),
         patch.object(limits, "TURN_RENEWALS_MAX", 2 * renewing.GROUP_WORK),
     ):
+        world = Story()
+        leases = world.nodes.replicas[world.leader].leadership.leases
         world.do(10, "renew", (0, 1, 3, *ALIKE))
         world.do(11, "renew", (3, 3))
         world.do(12, "wait", 1)

@@ -313,8 +313,8 @@ def test_requests_that_share_an_id_are_each_answered():
     ann = Caller(cluster(locks=1))
     answers = ann.pipeline([(ACQUIRE, 7, *ann.wish(name)[2:]) for name in "ab"])
 
-    assert statuses(answers) == {Status.QUOTA_EXCEEDED: 2}
-    assert ann.acquire("c")[1] == OK
+    assert statuses(answers) == {OK: 1, Status.QUOTA_EXCEEDED: 1}
+    assert ann.acquire("c")[1] == Status.QUOTA_EXCEEDED
 
 
 def test_each_limit_is_from_the_most_specific_table():

@@ -10,9 +10,16 @@ def test_idle_principals_are_forgotten_in_bounded_steps():
     busy.requests = 1
     assert all(tenants.of(str(n)).has_rivals and busy.has_rivals for n in range(2_499))
 
-    for now_us in [0] * 4 + [IDLE_US] * 3:
-        tenants.sweep(now_us)
-        left.append(len(tenants))
+    for _ in range(6):
+        is_done = tenants.sweep() == IDLE_US
+        left.append((len(tenants), is_done))
 
-    assert left == [2_500] * 4 + [1_500, 500, 1]
+    assert left == [
+        (2_500, False),
+        (2_500, False),
+        (2_500, True),
+        (1_500, False),
+        (500, False),
+        (1, True),
+    ]
     assert (tenants.of("busy"), busy.has_rivals) == (busy, False)

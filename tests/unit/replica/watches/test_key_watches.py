@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.replica import peer_messages
 from raftlock.replica.apply.applier import GATHER_FROM
 from raftlock.replica.watches.keys import idle, prompt_commits, watcher
 from raftlock.replica.watches.watches import EVENT_WORK, TURN_WORK_MAX
@@ -283,15 +282,7 @@ def test_without_watches_a_write_costs_no_round_and_keeps_no_events(nodes, write
 
     assert reader.events(100) == []
     assert state.round == before
-    assert [replica.applier.key_events for replica in nodes.replicas.values()] == [None] * 3
-
-
-def test_a_leader_of_an_older_build_is_not_asked_for_commits(nodes):
-    node = nodes.follower()
-    nodes.replicas[node].link_made(nodes.leader(), 8)
-    Gateway(nodes, node).watch(b"a")
-
-    assert peer_messages.encode_watches_keys() not in [frame for *_, frame in nodes.peer_frames]
+    assert not any(one.key_watches in one.applier.observers for one in nodes.replicas.values())
 
 
 def test_watches_are_bounded_and_close_with_their_connection(nodes, monkeypatch):

@@ -15,7 +15,7 @@ from raftlock.server.config.reload import Reloader
 from raftlock.server.config.watched_files import LOOK_EVERY_S
 from raftlock_wire.messages import Op
 from tests.pem import Signer
-from tests.unit.replica.admission.test_access import written
+from tests.unit.replica.access.test_access import written
 from tests.unit.replica.kit import Nodes
 
 

@@ -315,7 +315,7 @@ class SimCluster:
             if conn_id in self._connections and node.replica is not None:
                 self.monitor.answers.arrived(node, conn_id, payload)
                 node.replica.client_frame(conn_id, payload)
-                if node.replica.ticks.is_worth_turn(payload):
+                if node.replica.needs_turn(payload):
                     node.wake()
 
         self.network.stream(-client.number, node_id, lambda: node.when_running(arrive))

@@ -6,7 +6,7 @@ from raftlock.replica import peer_messages
 from raftlock.replica.members.audit_copies import DOWN_AFTER_US, Needs
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import Nodes
-from tests.unit.replica.leader.test_replica_members import remove
+from tests.unit.replica.members.test_replica_members import remove
 
 NEW = peer_messages.AUDIT_NEEDS_SINCE
 

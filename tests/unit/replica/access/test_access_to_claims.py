@@ -5,7 +5,7 @@ import pytest
 from raftlock_wire.cycles import HIDDEN
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
-from tests.unit.replica.admission.test_access import KEYS, Guarded, written
+from tests.unit.replica.access.test_access import KEYS, Guarded, written
 from tests.unit.replica.watch_kit import Locker, Observer, shared, told
 
 RULES = """

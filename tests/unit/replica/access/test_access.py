@@ -434,14 +434,17 @@ def test_an_unknown_key_ends_the_connection(guarded: Guarded) -> None:
 def test_duplicate_request_id_cannot_bypass_authorization(
     guarded: Guarded, *, allowed_first: bool
 ) -> None:
-    """They are taken out by their id, and each has its answer."""
+    """Each request is judged by itself."""
     nodes, conn = guarded.nodes, guarded.client(KEYS["billing"])
     session = nodes.open(conn)
     two = [acquire(3, session, "billing/1"), acquire(3, session, "orders/1", slot=1)]
     nodes.send(conn, *(two if allowed_first else two[::-1]))
     nodes.run(5)
 
-    assert [answer[:3] for answer in nodes.took(conn)] == [(3, Status.FORBIDDEN, False)] * 2
+    assert [answer[:3] for answer in nodes.took(conn)] == [
+        (3, Status.FORBIDDEN, False),
+        (3, Status.OK, True),
+    ]
     assert not nodes.table().lookup("orders/1")
     assert nodes.replicas[guarded.leader].clients.local[conn].in_flight == 0
 

@@ -6,13 +6,15 @@ from hypothesis import strategies as st
 
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.connections import Clients
+from raftlock.replica.clients.frames import Frame
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.read_index import Read, Reads, Renewal
 from raftlock.replica.peer_messages import FORWARD_RESULT, decode
+from raftlock.replica.scheduler import Scheduler
 from raftlock_wire.answers import Answer, LeaseAnswer, LeaseNotHeld, LeaseState, Renewed, RoutesLost
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import FRAME_MESSAGES_MAX, NUMBER_MAX
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.requests import Check, from_fields
@@ -22,6 +24,14 @@ from raftlock_wire.status import Status
 def origin(conn_id: int = 1, *, node: int = 0) -> ClientConnection:
     """Return a connection, of this node or behind another."""
     return ClientConnection(node=NodeId(node), conn_id=conn_id, principal="", address="host:1")
+
+
+def parts(*, leader: int) -> tuple[Outbox, Clients, Effects]:
+    """Return the client side of a node that knows this leader."""
+    scheduler, effects = Scheduler(), Effects()
+    outbox = Outbox(scheduler, effects, leader=lambda: NodeId(leader))
+    clients = Clients(scheduler, node_id=NodeId(1), cluster_id="c", outbox=outbox, effects=effects)
+    return outbox, clients, effects
 
 
 def read(number: int) -> Read:
@@ -119,12 +129,13 @@ def test_an_item_remembers_the_rev_at_its_receipt() -> None:
 
 def test_a_connection_gets_one_frame_a_turn() -> None:
     """Answers and events in their order, behind the id of who leads."""
-    outbox, effects, of = Outbox(), Effects(), origin(3)
+    outbox, _, effects = parts(leader=9)
+    of = origin(3)
     outbox.answers(of, [Answer(id=1)])
     outbox.event(of, RoutesLost())
     outbox.answers(of, [Answer(id=2)])
-    outbox.flush(NodeId(9), effects)
-    outbox.flush(NodeId(9), effects)
+    outbox.flush()
+    outbox.flush()
 
     assert [(conn_id, unpack(payload)) for conn_id, payload in effects.client_frames] == [
         (3, (9, (1, 0, True), (0, Event.ROUTES_LOST), (2, 0, True)))
@@ -133,11 +144,11 @@ def test_a_connection_gets_one_frame_a_turn() -> None:
 
 def test_connections_behind_a_follower_share_one_frame() -> None:
     """It goes to the follower, which hands each its own."""
-    outbox, effects = Outbox(), Effects()
+    outbox, _, effects = parts(leader=1)
     for conn_id in (4, 5):
         outbox.answers(origin(conn_id, node=2), [Answer(id=1)])
     outbox.answers(origin(4, node=3), [Answer(id=1)])
-    outbox.flush(NodeId(1), effects)
+    outbox.flush()
 
     messages = ((1, 0, True),)
     assert [(f.peer, decode(f.payload)) for f in effects.peer_frames] == [
@@ -149,9 +160,9 @@ def test_connections_behind_a_follower_share_one_frame() -> None:
 @pytest.mark.parametrize("count", [FRAME_MESSAGES_MAX, FRAME_MESSAGES_MAX + 1])
 def test_frames_to_a_client_are_bounded(count: int) -> None:
     """More messages than a frame may hold go in several, in order."""
-    outbox, effects = Outbox(), Effects()
+    outbox, _, effects = parts(leader=0)
     outbox.answers(origin(), [Answer(id=i) for i in range(count)])
-    outbox.flush(NO_NODE, effects)
+    outbox.flush()
 
     frames = [unpack(f, array_count_max=1 << 20)[1:] for _, f in effects.client_frames]
     assert [m[0] for frame in frames for m in frame] == list(range(count))
@@ -161,12 +172,13 @@ def test_frames_to_a_client_are_bounded(count: int) -> None:
 @given(lengths=st.lists(st.integers(0, FRAME_MESSAGES_MAX + 1), max_size=5))
 def test_queued_messages_are_framed_in_order(lengths: list[int]) -> None:
     """However the answers were added: all of them, in order, in bounded frames."""
-    outbox, effects, of = Outbox(), Effects(), origin()
+    outbox, _, effects = parts(leader=3)
+    of = origin()
     first = 0
     for length in lengths:
         outbox.answers(of, [Answer(id=i) for i in range(first, first + length)])
         first += length
-    outbox.flush(NodeId(3), effects)
+    outbox.flush()
 
     frames = [unpack(f, array_count_max=1 << 20) for _, f in effects.client_frames]
     assert [leader for leader, *_ in frames] == [3] * len(frames)
@@ -176,11 +188,12 @@ def test_queued_messages_are_framed_in_order(lengths: list[int]) -> None:
 
 def test_a_page_goes_in_a_frame_of_its_own() -> None:
     """It is encoded by the thread that read it, and ends its request like any answer."""
-    outbox, effects, of = Outbox(), Effects(), origin(3)
+    outbox, _, effects = parts(leader=9)
+    of = origin(3)
     of.in_flight = 1
 
     outbox.page(of, pack([(5, 0, True, ["row"])]))
-    outbox.flush(NodeId(9), effects)
+    outbox.flush()
 
     assert [(c, unpack(f)) for c, f in effects.client_frames] == [(3, (9, (5, 0, True, ("row",))))]
     assert of.in_flight == 0
@@ -191,25 +204,23 @@ def test_a_page_goes_in_a_frame_of_its_own() -> None:
 
 def test_a_result_for_a_connection_that_is_gone_is_dropped() -> None:
     """The client went away while the leader answered."""
-    outbox, effects = Outbox(), Effects()
-    clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=outbox)
+    outbox, clients, effects = parts(leader=0)
 
-    clients.result(7, ((1, 0, True),))
-    outbox.flush(NO_NODE, effects)
+    clients.results(NodeId(2), [(7, ((1, 0, True),))], 0)
+    outbox.flush()
 
     assert effects.client_frames == []
 
 
 def test_an_id_is_answered_once_however_often_the_leader_does() -> None:
     """What is not outstanding any more was answered: UNKNOWN, or by the first result (R7)."""
-    outbox, effects = Outbox(), Effects()
-    clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=outbox)
+    outbox, clients, effects = parts(leader=0)
     clients.opened(7, "host:1", "")
-    clients.local[7].outstanding[5] = None
+    clients.local[7].outstanding[5] = Check
 
     for _ in range(2):
-        clients.result(7, ((5, 0, True), (6, 0, True)))
-    outbox.flush(NO_NODE, effects)
+        clients.results(NodeId(2), [(7, ((5, 0, True), (6, 0, True)))], 0)
+    outbox.flush()
 
     assert [unpack(f) for _, f in effects.client_frames] == [(0, (5, 0, True))]
 
@@ -218,9 +229,9 @@ def test_restarted_process_reuses_no_connection_number() -> None:
     """What its leader answers late goes to the node that was started again, whose connections have other ids."""
     numbers = []
     for first in (7, 1 << 49):
-        clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=Outbox())
+        _, clients, _ = parts(leader=0)
         clients.opened(first, "host:1", "")
-        clients.forwarded(clients.local[first], [])
+        clients.forwarding(clients.local[first], Frame(b"", []))
         clients.leader_lost()
         numbers.append(clients.local[first].number)
 

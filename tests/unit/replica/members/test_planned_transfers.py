@@ -187,7 +187,7 @@ def test_a_node_that_cannot_lead_is_refused_and_recorded(cause):
         nodes.frozen.add(target)
     else:
         for i in others(nodes):
-            nodes.replicas[i].transfers.draining = True
+            nodes.replicas[i].transfers.drain()
     nodes.run(400)
     target = {"absent": 4, "learner": 4, "no_successor": 0}.get(cause, target)
 
@@ -220,7 +220,7 @@ def test_a_failed_transfer_costs_no_lock_whose_renewal_it_held():
 
 def test_a_stopping_leader_passes_over_a_node_that_is_stopping_too():
     nodes, leader, second, third = with_preferences(second="prefer", third="avoid")
-    nodes.replicas[second].transfers.draining = True
+    nodes.replicas[second].transfers.drain()
     nodes.run(100)
 
     assert nodes.replicas[leader].transfers.leave()

@@ -21,6 +21,7 @@ def small_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply one entry of ENTRY commands a turn, and save a snapshot in many unpaced parts."""
     monkeypatch.setattr(batcher, "BATCH_COMMANDS_MAX", ENTRY)
     monkeypatch.setattr(apply, "APPLY_COMMANDS_MAX", ENTRY)
+    monkeypatch.setattr(apply, "LONG_TURN_COMMANDS", ENTRY)
     monkeypatch.setattr(maintenance, "LONG_TURN_COMMANDS", ENTRY)
     monkeypatch.setattr(snapshot_policy, "PART_SIZE", 1)
     monkeypatch.setattr(snapshot_policy, "PAUSE_US", 0)
@@ -30,7 +31,7 @@ def turns(nodes: Nodes) -> Iterator[str]:
     """Send ENTRIES entries of acquires. Yield for each turn whether it (a)pplied and (s)aved."""
     conn = nodes.connect(nodes.lead())
     session = nodes.open(conn, ttl_ms=60_000)
-    nodes.until(lambda: not nodes.replicas[1].leadership.wants_turn)
+    nodes.until(lambda: not nodes.replicas[1].leadership.leases.wants_turn)
     for first in range(0, ENTRY * ENTRIES, ENTRY):
         slots = range(first, first + ENTRY)
         nodes.send(

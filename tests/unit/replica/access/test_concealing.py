@@ -8,7 +8,7 @@ import pytest
 from raftlock.replica.clients import connection as connection_module
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-from tests.unit.replica.admission.test_access import KEYS, Guarded, written
+from tests.unit.replica.access.test_access import KEYS, Guarded, written
 from tests.unit.replica.kit import ACQUIRE, RELEASE, renew
 
 CHANGE_TTL, CHECK = int(Op.CHANGE_TTL), int(Op.CHECK)

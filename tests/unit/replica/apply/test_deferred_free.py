@@ -38,13 +38,13 @@ def test_a_replaced_table_is_freed_in_slices() -> None:
     install(replica)
     seen = [0, freed["locks"]]
     turns = 0
-    while replica.applier.wants_turn and turns < 50:
+    while replica.applier.deferred_free and turns < 50:
         turns += 1
         replica.turn(1_000 + turns, 1_000 + turns)
         seen.append(freed["locks"])
 
     assert max(after - before for before, after in pairwise(seen)) <= FREE_SLICE
-    assert (seen[-1], replica.applier.wants_turn) == (count, False)
+    assert (seen[-1], len(replica.applier.deferred_free)) == (count, 0)
 
 
 def test_a_table_is_freed_that_was_being_saved() -> None:
