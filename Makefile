@@ -57,9 +57,10 @@ PACKAGES := tests/packages
 # More workers than cores, because many tests wait for real processes.
 PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES) $(PYTEST_FLAGS)
 
-# Few of these wait, and each worker collects them all. Whole files go to a worker, so that their fixtures are set up once.
+# Fewer workers, because few of these tests wait and each worker collects them all. Whole files, so that fixtures are set up once,
+# and in their order, so that the end-to-end tests do not come last.
 test: $(STAMP) ## Run the quick tests (three minutes on two cores; PYTEST_FLAGS=…)
-	@$(PYTEST) --numprocesses 3 --dist loadfile -m 'not slow'
+	@$(PYTEST) --numprocesses 3 --dist loadfile --no-loadscope-reorder -m 'not slow'
 
 test-slow: $(STAMP) ## Run the slow tests, and the property tests at full size
 	@$(PYTEST) -m 'slow or hypothesis' --hypothesis-profile full

@@ -67,9 +67,10 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests that are slow by default."""
+    """Mark the tests that are slow by default, and three in four of a test's seeds."""
     is_slow = item.get_closest_marker("e2e") or not SLOW_FOLDERS.isdisjoint(item.path.parents)
-    if is_slow and not item.get_closest_marker("smoke"):
+    seed = item.callspec.params.get("seed", 0) if hasattr(item, "callspec") else 0
+    if (is_slow and not item.get_closest_marker("smoke")) or seed % 4:
         item.add_marker("slow")
 
 

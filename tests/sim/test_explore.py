@@ -307,6 +307,7 @@ def test_named_models_satisfy_their_invariants(name: str) -> None:
         ("names-cancel", "a weight counted as one", "claims fit"),
     ],
 )
+@pytest.mark.slow
 def test_small_worlds_find_the_bugs_of_waiters(name, bug, broken):
     with planted(BUGS[bug]):
         found = search(world(name), states_max=20_000)
@@ -398,6 +399,7 @@ def test_search_that_hits_its_bound_is_reported_incomplete() -> None:
 # what states are made of
 
 
+@pytest.mark.slow
 def test_replayed_core_equals_the_cached_core() -> None:
     """Keeping cores at hand changes nothing: the same states are met when each is made again from its inputs."""
     with patch.object(parts, "WARM_MAX", 0):

@@ -189,6 +189,7 @@ def test_a_server_starts_on_it(release: str, tmp_path: Path) -> None:
     assert (lock is not None and lock.owner, server.returncode) == ("owner", 0), said
 
 
+@pytest.mark.slow
 def test_a_golden_directory_is_not_made_again(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:

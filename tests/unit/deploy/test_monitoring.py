@@ -165,6 +165,7 @@ def test_promtool_accepts_the_expressions_of_the_dashboard(tmp_path: Path) -> No
     assert promtool(path) == ""
 
 
+@pytest.mark.slow
 def test_alerts_fire_when_they_should_and_not_before() -> None:
     """`promtool test rules`: made series, and which alerts they raise at which time."""
     assert promtool(Path(__file__).with_name("alerts_test.yml"), "test") == ""

@@ -37,6 +37,7 @@ def test_sources_exclude_modules_never_imported() -> None:
     }
 
 
+@pytest.mark.slow
 def test_source_hash_is_stable_and_differs_per_program() -> None:
     """The same source has the same hash, and another program has another one."""
     assert source_id(SIMULATOR) == source_id(SIMULATOR) != source_id("tests.verification.explore")

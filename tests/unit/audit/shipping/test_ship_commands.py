@@ -284,6 +284,7 @@ def test_bad_input_says_what_is_allowed(
         (["boto3"], ["audit", "init-bucket", "--to", "s3://b"], "pip install 'raftlock[audit]'"),
     ],
 )
+@pytest.mark.slow
 def test_missing_dependency_is_reported(lacks: list[str], arguments: list[str], says: str) -> None:
     """Where only the client or the server is installed, the other commands work, and these say what they need."""
     program = (

@@ -9,6 +9,7 @@ from raftlock_wire.messages import Op
 from tests.unit.client.fake_node import FakeNode
 from tests.unit.client.programs import output_of, run_program
 
+pytestmark = pytest.mark.slow
 PATCH = "import gevent.monkey; gevent.monkey.patch_all()\n"
 
 
