@@ -66,20 +66,20 @@ class Grants:
 
     def load(self, resource: str) -> Load:
         """Return the weight and the limit of a resource's holders."""
-        self._last_resource = resource
-        self._last_bucket = self.buckets[crc32(resource.encode()) % BUCKETS]
+        number = crc32(resource.encode()) % BUCKETS
+        self._last_resource, self._last_bucket = resource, self.buckets[number]
         if resource in self._last_bucket:
             return EXCLUSIVE
-        return (self.claimed.holders(resource) or FREE) if self.claimed.count else FREE
+        return self.claimed.buckets[number].get(resource, FREE) if self.claimed.count else FREE
 
     def get(self, resource: str, token: int = 0) -> Grant | None:
         """Return the grant of a resource that has this token, or else its oldest."""
-        self._last_resource = resource
-        self._last_bucket = self.buckets[crc32(resource.encode()) % BUCKETS]
+        number = crc32(resource.encode()) % BUCKETS
+        self._last_resource, self._last_bucket = resource, self.buckets[number]
         stored = self._last_bucket.get(resource)
         if stored is not None:
             return decode(resource, stored)
-        if self.claimed.count and (holders := self.claimed.holders(resource)):
+        if self.claimed.count and (holders := self.claimed.buckets[number].get(resource)):
             return holders.grants.get(token) or next(holders.after(0))
         return None if resource else self.key_leases.get(token)
 
