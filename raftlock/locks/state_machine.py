@@ -2,7 +2,7 @@
 
 import copy
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from operator import countOf
 from typing import Annotated, Any, Union
 
@@ -10,7 +10,7 @@ from msgspec import DecodeError, Meta
 from msgspec.msgpack import Decoder
 
 from raftlock.locks.context import Applied, Context, Result
-from raftlock.locks.model import Waiter
+from raftlock.locks.model import Grant, Waiter
 from raftlock.locks.operations import OPERATIONS, Handler
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import Changes, tracked
@@ -28,10 +28,17 @@ from raftlock.locks.versions import (
 from raftlock_wire.answers import Granted, Released
 from raftlock_wire.invariant import check
 from raftlock_wire.limits import SESSIONS_MAX
+from raftlock_wire.messages import Transition
 from raftlock_wire.requests import Genesis, Request
 
 type Group = Sequence[Any]
 """The commands of one sender within an entry: (principal, address, *requests)."""
+type Spill = Callable[[int, Sequence[tuple[Transition, Grant]]], None]
+"""Takes an entry's wall time, and its next transitions."""
+
+SPILL_FROM = 16
+"""Transitions that are spilled together. An ended grant is a dozen objects, whose memory the next
+commands reuse while it is in the CPU cache, unless they are all kept until the entry's end."""
 
 _ARRAY_MAX = Meta(max_length=1 << 24)
 
@@ -75,13 +82,24 @@ class LockTable(State):
             raise self._unknown(f"a command after index {self.applied_index} ({error})") from error
         return groups
 
-    def apply(self, index: int, stamp_us: int, wall_us: int, groups: Sequence[Group]) -> Applied:
-        """Apply one entry. Raise UnknownCommand or UnknownVersion."""
+    def apply(
+        self,
+        index: int,
+        stamp_us: int,
+        wall_us: int,
+        groups: Sequence[Group],
+        spill: Spill | None = None,
+    ) -> Applied:
+        """Apply one entry. Raise UnknownCommand or UnknownVersion.
+
+        `spill` is given the transitions as they accumulate, so that they need not all be kept.
+        The result has the rest, which includes the last one.
+        """
         check(index > self.applied_index, "entries are applied in order, each once")
         check(stamp_us >= self.stamp_us and wall_us >= self.wall_us, "log time does not go back")
         self.applied_index, self.stamp_us, self.wall_us = index, stamp_us, wall_us
         applied = Applied()
-        handlers = self.versions[self.version].handlers
+        handlers, transitions = self.versions[self.version].handlers, applied.transitions
         for principal, address, *requests in groups:
             context, token_before = Context(principal, address, applied), self.token
             answers: list[Result] = []
@@ -95,8 +113,12 @@ class LockTable(State):
                     code = request.code if isinstance(request, Request) else repr(request)
                     raise self._unknown(f"command {code} at index {index}")
                 answers.append(handler(self, request, context))
+                if len(transitions) > SPILL_FROM and spill is not None:
+                    spill(wall_us, transitions[:-1])
+                    del transitions[:-1]
             applied.compact.append(_compact(answers, token_before, self.token))
-        self.index.bound()
+        if self.grants.new_names:
+            self.index.bound()
         if self.version < OWNERS_SINCE:
             applied.owners.clear()
         if self.next_version != self.version:

@@ -73,8 +73,10 @@ def acquire(state: State, request: AnyAcquire, context: Context) -> Answer:
     """Grant, queue or refuse an acquire, or repeat the recorded outcome of its key."""
     if type(request) is AcquireClaims:
         context.applied.names += len(request.claims) + len(request.holding)
-    session = state.sessions.live(request.session)
-    if session is None:
+    session = context.session
+    if session is None or session.session_id != request.session:
+        session = context.session = state.sessions.to_change(request.session)
+    if session is None or session.ended:
         return SessionExpired(id=request.id)
     last = session.slots.get(request.slot)
     if last is not None and request.n <= last.n:

@@ -48,12 +48,13 @@ def genesis(state: State, request: Genesis, _: Context) -> Answer:
     return Answer(id=0)
 
 
-def recover(state: State, request: Recover, _: Context) -> Answer:
+def recover(state: State, request: Recover, context: Context) -> Answer:
     """End every lock, lease and session, and refuse new ones until the old ones are over (T2)."""
     state.token = max(state.token + 1, state.wall_us, request.token_floor)
     state.refuse_until_us = request.refuse_until_us
     keys = state.keys
     state.clear()
+    context.session = None
     if state.version >= KEYS_SINCE:
         keep_unleased(state, keys)
     return Answer(id=0)
