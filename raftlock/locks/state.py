@@ -6,9 +6,9 @@ from itertools import filterfalse, takewhile
 from raftlock.locks.keys.space import KeySpace
 from raftlock.locks.model import Grant, KeyLease, Queued, Settings, Waiter
 from raftlock.locks.placement import Placement
-from raftlock.locks.store.crowd import Crowd
 from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import Grants
+from raftlock.locks.store.holder_set import HolderSet
 from raftlock.locks.store.ledger import Ledger
 from raftlock.locks.store.name_index import NameIndex
 from raftlock.locks.store.queues import Queues
@@ -70,21 +70,22 @@ class State:
 
     def orphans_until(self, resource: str) -> int:
         """Return a token up to which a resource has only orphans, and after which few come first."""
-        if not self.sessions.ending or (crowd := self._crowd(resource)) is None:
+        if not self.sessions.ending or (holder_set := self._holder_set(resource)) is None:
             return 0
-        for orphan in takewhile(self.is_orphan, self.grants.holders(resource, crowd.orphans_until)):
-            crowd.orphans_until = orphan.token
-        return crowd.orphans_until
+        later = self.grants.holders(resource, holder_set.orphans_until)
+        for orphan in takewhile(self.is_orphan, later):
+            holder_set.orphans_until = orphan.token
+        return holder_set.orphans_until
 
     def has_orphans(self, resource: str) -> bool:
         """Return whether one of a resource's holders has ended with its session."""
-        if (crowd := self._crowd(resource)) is not None:
-            return crowd.has_orphans(self.sessions)
+        if (holder_set := self._holder_set(resource)) is not None:
+            return holder_set.has_orphans(self.sessions)
         return any(map(self.is_orphan, self.grants.holders(resource)))
 
-    def _crowd(self, resource: str) -> Crowd | None:
+    def _holder_set(self, resource: str) -> HolderSet | None:
         holders = self.grants.claimed.holders(resource) if self.grants.claimed.count else None
-        return holders.crowd if holders else None
+        return holders.holder_set if holders else None
 
     def key_lease(self, lease: int) -> KeyLease | None:
         """Return the lease of the key space that has this id."""

@@ -45,7 +45,7 @@ def bounded_log(seed, length):
             FORCINGS_SHOWN_MAX=rng.choice((2, 8)),
         ),
         patch.object(claimed, "PAGE_TOKENS", tokens),
-        patch.object(holders, "CROWD_MIN", (1, 3, 16)[seed % 3]),
+        patch.object(holders, "HOLDER_SET_MIN", (1, 3, 16)[seed % 3]),
         patch.object(wait_queue, "BLOCK_MAX", waiters),
         patch.multiple(listing, PAGE_TOKENS=tokens, PAGE_STEPS_MAX=rows, SCAN_STEPS_MAX=4 * rows),
     ):

@@ -23,7 +23,7 @@ from raftlock_wire.requests import CompactKeys, GrantLease, Request, RevokeLease
 
 def write_keys(state: State, request: WriteKeys, context: Context) -> Answer:
     """Carry out a put, a delete or a transaction, entirely or not at all."""
-    if refusal := _not_now(state, request, context.applied):
+    if refusal := _overload_refusal(state, request, context.applied):
         return refusal
     space, size_before, count_before = state.keys, state.keys.size, len(state.keys.by_key)
     transaction = Transaction(state, context.principal)
@@ -43,7 +43,7 @@ def write_keys(state: State, request: WriteKeys, context: Context) -> Answer:
     return KeysResult(id=request.id, revision=space.revision, result=result)
 
 
-def _not_now(state: State, request: Request, applied: Applied) -> Answer | None:
+def _overload_refusal(state: State, request: Request, applied: Applied) -> Answer | None:
     if state.refuses_ms:
         # Clients may still rely on leases from before the recovery (T2).
         return Overloaded(id=request.id, retry_after_ms=state.refuses_ms, reason="restore")
@@ -80,7 +80,7 @@ def compact_keys(state: State, request: CompactKeys, _: Context) -> Answer:
 
 def grant_lease(state: State, request: GrantLease, context: Context) -> Answer:
     """Start a lease. Unless the client has chosen its id, that is a new token."""
-    if refusal := _not_now(state, request, context.applied):
+    if refusal := _overload_refusal(state, request, context.applied):
         return refusal
     tokens = state.keys.lease_tokens
     if request.lease in tokens:

@@ -23,11 +23,11 @@ def set_shards(state: State, request: SetShards, _: Context) -> Answer:
     if (before := state.placement) is not None:
         state.placement = after = before.learn(request.set_id, request.shards)
         if after.serves and not before.set_id:
-            _succeed(state, after)
+            _fence_predecessor(state, after)
     return Answer(id=0)
 
 
-def _succeed(state: State, joined: Placement) -> None:
+def _fence_predecessor(state: State, joined: Placement) -> None:
     """Stay clear of the leases and tokens of a predecessor, which may have run until now (S3)."""
     if joined.wait_ms is None and not joined.shards[joined.shard].generation:
         return

@@ -113,9 +113,9 @@ class SnapshotStream:
             kept[session_id] = copy.copy(session)
             if session is not None:
                 # The copy keeps the original dicts, because the stream may be iterating over them.
-                session.replace_mappings(self._stand_in)
+                session.replace_mappings(self._copy_or_overlay)
 
-    def _stand_in(self, original: dict[int, Any]) -> MutableMapping[int, Any]:
+    def _copy_or_overlay(self, original: dict[int, Any]) -> MutableMapping[int, Any]:
         if len(original) > FEW:
             if self._copied_count + len(original) > COPIED_MAX:
                 return Overlay(original)

@@ -5,12 +5,12 @@ from collections import OrderedDict
 from collections.abc import Iterator
 
 from raftlock.locks.model import ClaimGrant
-from raftlock.locks.store.crowd import Crowd
+from raftlock.locks.store.holder_set import HolderSet
 from raftlock_wire import limits
 from raftlock_wire.requests import Claim
 
 NO_LIMIT = limits.NUMBER_MAX
-CROWD_MIN = 16
+HOLDER_SET_MIN = 16
 """From this many holders on, a resource has an index of them."""
 
 
@@ -31,7 +31,7 @@ EXCLUSIVE = Load(1, 1)
 class Holders(Load):
     """The grants that claim a resource. No operation takes longer because there are many."""
 
-    __slots__ = ("_limits", "crowd", "grants")
+    __slots__ = ("_limits", "grants", "holder_set")
 
     def __init__(self) -> None:
         self.weight, self.limit = 0, NO_LIMIT
@@ -39,7 +39,7 @@ class Holders(Load):
         """By token, oldest first. A dict would find its first entry only after all deleted ones."""
         self._limits: list[int] = []
         """The limit of each holder that has stated one, in ascending order."""
-        self.crowd: Crowd | None = None
+        self.holder_set: HolderSet | None = None
 
     @property
     def stated_limit(self) -> int:
@@ -49,10 +49,10 @@ class Holders(Load):
     def add(self, grant: ClaimGrant, claim: Claim) -> None:
         """Add the newest holder."""
         self.grants[grant.token] = grant
-        if self.crowd is not None:
-            self.crowd.add(grant)
-        elif len(self.grants) >= CROWD_MIN:
-            self.crowd = Crowd(self.grants.values())
+        if self.holder_set is not None:
+            self.holder_set.add(grant)
+        elif len(self.grants) >= HOLDER_SET_MIN:
+            self.holder_set = HolderSet(self.grants.values())
         self.weight += claim.weight
         if claim.limit:
             insort(self._limits, claim.limit)
@@ -62,15 +62,15 @@ class Holders(Load):
         """Replace a holder by another version of it."""
         before = self.grants[grant.token]
         self.grants[grant.token] = grant
-        if self.crowd is not None and before.ttl_ms != grant.ttl_ms:
-            self.crowd.remove(before)
-            self.crowd.add(grant)
+        if self.holder_set is not None and before.ttl_ms != grant.ttl_ms:
+            self.holder_set.remove(before)
+            self.holder_set.add(grant)
 
     def remove(self, token: int, claim: Claim) -> None:
         """Remove a holder."""
         grant = self.grants.pop(token)
-        if self.crowd is not None:
-            self.crowd.remove(grant)
+        if self.holder_set is not None:
+            self.holder_set.remove(grant)
         self.weight -= claim.weight
         if claim.limit:
             # The last of equal limits, so that usually nothing has to move.
@@ -88,5 +88,6 @@ class Holders(Load):
         if not token:
             return iter(self.grants.values())
         # The dict beneath has the same keys, and is listed ten times as fast.
-        tokens = self.crowd.after(token, dict.keys(self.grants)) if self.crowd else self.grants
+        keys = dict.keys(self.grants)
+        tokens = self.holder_set.after(token, keys) if self.holder_set else self.grants
         return map(self.grants.__getitem__, filter(token.__lt__, tokens))

@@ -32,7 +32,7 @@ BUGS = (
     Mutant(
         name="a replacement does not wait",
         breaks="the holders of a lost shard overlap with those of its replacement",
-        edits=(Edit("raftlock.locks.commands.shards:_succeed", "TTL_MS_MAX if", "0 if"),),
+        edits=(Edit("raftlock.locks.commands.shards:_fence_predecessor", "TTL_MS_MAX if", "0 if"),),
         directed=f"{_RULE}test_a_replacement_waits_from_the_time_that_it_joins",
     ),
     Mutant(

@@ -32,7 +32,7 @@ SMALL: Bounds = {
     # A page must be able to scan a whole leaf, or its cursor would never advance.
     **_of("raftlock.locks.listing", PAGE_STEPS_MAX=(7, 4_000), SCAN_STEPS_MAX=(10, 20_000)),
     **_of("raftlock.locks.store.claimed", PAGE_TOKENS=(1, 4, 256)),
-    **_of("raftlock.locks.store.holders", CROWD_MIN=(1, 3, 16)),
+    **_of("raftlock.locks.store.holders", HOLDER_SET_MIN=(1, 3, 16)),
     **_of("raftlock.locks.store.index", LEAF_MIN=(2,), LEAF_MAX=(4,)),
     **_of("raftlock.locks.store.name_index",
           SCOPED_MAX=(0, 1, 4), LIST_MERGE_MAX=(2, 5_000), SLICE_ADDED=(2, 2_500)),

@@ -12,7 +12,7 @@ from raftlock.locks.model import Grant
 from raftlock.locks.store.sessions import Sessions
 
 
-class Crowd:
+class HolderSet:
     """The holders' tokens in order, and the sessions that some of them live with."""
 
     __slots__ = ("_bound", "_end_count", "_ended", "_tokens", "orphans_until")
