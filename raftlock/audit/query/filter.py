@@ -4,9 +4,10 @@ import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cached_property, partial
+from operator import eq, methodcaller
 
-from raftlock.audit.query.rows import Row, rows_of
+from raftlock.audit.query.rows import Row, Wanted, rows_of
 from raftlock.audit.segments.format import Header, Record
 
 
@@ -40,7 +41,15 @@ class RowFilter:
         """Return an entry's matching rows. Iterating raises BadFrame if it is malformed."""
         if not self.may_match(record):
             return iter(())
-        return filter(self.matches, rows_of(record)) if self.selects else rows_of(record)
+        rows = rows_of(record, wanted=self.wanted)
+        return filter(self.matches, rows) if self.selects else rows
+
+    @cached_property
+    def wanted(self) -> Wanted | None:
+        """The test that the resource of a matching row passes, if there is one."""
+        if self.resource is not None:
+            return partial(eq, self.resource)
+        return methodcaller("startswith", self.prefix) if self.prefix else None
 
     @cached_property
     def selects(self) -> bool:

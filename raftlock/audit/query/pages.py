@@ -76,6 +76,9 @@ class Page:
         self.next = Place(last + 1)
 
 
+type _Rest = dict[tuple[RowFilter, Place], Iterator[Row]]
+
+
 class _Full(Exception):
     """A bound of the page is reached."""
 
@@ -90,8 +93,8 @@ class PageReader:
         """Block offsets of the segment that starts at `_first`. Finishing it does not move them."""
         self._first_indexes: dict[int, int] = {}
         """The index with which each of those blocks begins, by offset, as far as it was needed."""
-        self._rest: dict[Place, Iterator[Row]] = {}
-        """The remaining rows of the entry in which the last page ended, by that page's `next`.
+        self._rest: _Rest = {}
+        """The remaining rows of the entry in which the last page ended, by its filter and `next`.
 
         An entry can fill a page, so the next one would otherwise decode most rows a second time.
         """
@@ -199,9 +202,7 @@ class PageReader:
 class _PageBuilder:
     """The state of one page while it is being filled."""
 
-    def __init__(
-        self, row_filter: RowFilter, start: Place, bounds: Bounds, rest: dict[Place, Iterator[Row]]
-    ) -> None:
+    def __init__(self, row_filter: RowFilter, start: Place, bounds: Bounds, rest: _Rest) -> None:
         self.row_filter = row_filter
         self.page = Page(next=start)
         self._bounds = bounds
@@ -237,7 +238,8 @@ class _PageBuilder:
         index = int(record.entry.index)
         skip = page.next.position if index == page.next.index else 0
         rows, should_continue, selects = page.rows, bounds.should_continue, row_filter.selects
-        found = self._rest.pop(Place(index, skip), None) or rows_of(record)
+        rest = self._rest.pop((row_filter, Place(index, skip)), None)
+        found = rest or rows_of(record, wanted=row_filter.wanted)
         for row in found:
             in_time = should_continue()
             if row["position"] < skip or (selects and not row_filter.matches(row)):
@@ -245,7 +247,7 @@ class _PageBuilder:
             if len(rows) >= bounds.records or self._size >= bounds.size or (not in_time and rows):
                 page.next = Place(index, row["position"])
                 self._rest.clear()
-                self._rest[page.next] = chain((row,), found)
+                self._rest[row_filter, page.next] = chain((row,), found)
                 raise _Full
             if not row_filter.cycles:
                 row.pop("cycle", None)

@@ -24,6 +24,8 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 type Row = dict[str, Any]
+type Wanted = Callable[[str], bool]
+"""Says whether the rows of a resource are needed."""
 type _Fields = Sequence[Any]
 
 _TIMERS = (
@@ -36,6 +38,8 @@ _TIMERS = (
 )
 """Commands that are shown by their effects alone. One that had none is normally not shown."""
 _ACQUIRES = (r.Acquire, r.AcquireClaims)
+_ONE_ROW = frozenset({r.Acquire, r.Release})
+"""The common commands. Without effects, each has one row, about the resource that it names."""
 
 _REASONS: dict[type[r.Request], str] = {
     r.ExpireLock: "its time passed without a renewal",
@@ -99,16 +103,18 @@ def _iso_second(wall_s: int) -> str:
     return f"{datetime.fromtimestamp(wall_s, UTC):%Y-%m-%dT%H:%M:%S}"
 
 
-def rows_of(record: Record, *, everything: bool = False) -> Iterator[Row]:
+def rows_of(
+    record: Record, *, everything: bool = False, wanted: Wanted | None = None
+) -> Iterator[Row]:
     """Yield the rows of an entry, in the order of events. Raise BadFrame if it is malformed.
 
     No field is None. `everything` adds the leader's timers that had no effect, which shifts the
-    `position` of later rows.
+    `position` of later rows. Rows that are not `wanted` may be left out, which shifts nothing.
     """
     entry = record.entry
     try:
         if entry.kind is EntryKind.BATCH:
-            yield from _Batch(entry.index, iso(entry.wall_us), everything).rows(record)
+            yield from _Batch(entry.index, iso(entry.wall_us), everything).rows(record, wanted)
         elif entry.kind is EntryKind.MEMBERSHIP:
             members = [
                 {"id": m.node_id, "peer": m.peer_address, "learner": m.learner}
@@ -133,7 +139,7 @@ class _Batch:
         self._renewals: dict[int, int] = {}
         """The counts of unlogged renewals that no row has shown yet, by token."""
 
-    def rows(self, record: Record) -> Iterator[Row]:
+    def rows(self, record: Record, wanted: Wanted | None) -> Iterator[Row]:
         """Yield the entry's rows."""
         groups = _decode_groups(record.entry.data)
         answers, effects, owners = decode_results(record.results, groups, self._index)
@@ -149,7 +155,17 @@ class _Batch:
                 raise ValueError(f"{len(given)} answers for {len(requests)} requests")
             for at, request in enumerate(requests):
                 its_effects = caused.get((number, at), ()) if caused else ()
-                rows = _ROWS[type(request)](self, request, given[at], its_effects)
+                kind = type(request)
+                if (
+                    wanted
+                    and kind in _ONE_ROW
+                    and not (its_effects or renewals or wanted(request.resource))
+                ):
+                    position += 1
+                    if kind is r.Release and self._owners and given[at][1] == _OK:
+                        self._owners.popleft()
+                    continue
+                rows = _ROWS[kind](self, request, given[at], its_effects)
                 if renewals and isinstance(request, r.LeaseRequest) and request.token in renewals:
                     _add_renewals(rows, request.token, renewals)
                 for row in rows:

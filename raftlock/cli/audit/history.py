@@ -150,9 +150,11 @@ def history(
 def to_json(episode: Episode | KeyLifetime) -> dict[str, object]:
     """Return an episode's JSON form, without empty fields."""
     kind = "key" if isinstance(episode, KeyLifetime) else "waited"
-    values = asdict(episode, dict_factory=_without_empty)
+    values = _without_empty(episode)
     if isinstance(episode, Holding):
         del values["accepted"]
+        for name in values.keys() & {"forcings", "changes"}:
+            values[name] = [*map(_without_empty, values[name])]
         if episode.forced:
             values["forced"] = asdict(episode.forced)
         if not episode.omitted:
@@ -162,8 +164,9 @@ def to_json(episode: Episode | KeyLifetime) -> dict[str, object]:
     return {"what": kind, **values}
 
 
-def _without_empty(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    return {name: value for name, value in fields if value not in (None, "", [])}
+def _without_empty(record: Any) -> dict[str, Any]:
+    values = ((name, getattr(record, name)) for name in record.__dataclass_fields__)
+    return {name: value for name, value in values if value not in (None, "", [])}
 
 
 def in_words(episode: Episode | KeyLifetime) -> str:

@@ -14,13 +14,15 @@ from raftlock.audit import AuditDamaged, AuditLog, CutRule
 from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.merge import Disk, rows
 from raftlock.audit.query.pages import Bounds, Page, PageReader, Place
-from raftlock.audit.segments.format import BLOCK_HEADER_SIZE
+from raftlock.audit.segments.format import BLOCK_HEADER_SIZE, encode_pending, encode_record
 from raftlock.audit.segments.reader import Directory
+from raftlock.audit.segments.writer import PENDING
 from raftlock.storage.disk_os import OsDisk
 from raftlock_wire.codec import unpack
 from tests.properties import examples
 from tests.unit.audit.kit import CLUSTER, records
 from tests.unit.audit.query.test_merge import running
+from tests.unit.audit.query.test_rows import mixed_records
 from tests.unit.audit.ship_kit import START_US, files_of_days, node
 
 START = datetime.fromtimestamp(START_US / 1e6, UTC)
@@ -191,3 +193,17 @@ def test_interleaved_clients_get_their_own_rows(whole: Directory) -> None:
         as_wire(list(rows(question, Cost(), archive=None, nodes=[Disk(whole)])))
         for question in questions
     ]
+
+
+def test_a_page_does_not_continue_the_rows_of_another_filter(tmp_path: Path) -> None:
+    mixed = list(mixed_records())
+    (tmp_path / PENDING).write_bytes(
+        encode_pending(first=mixed[0].entry.index, block=0, raw=b"".join(map(encode_record, mixed)))
+    )
+    reader, directory = PageReader(Directory(tmp_path)), Directory(tmp_path)
+    start = reader.read(RowFilter(resource="a"), Place(1), Bounds(records=1)).next
+    assert start.position
+
+    page = reader.read(RowFilter(), start, Bounds())
+
+    assert page.rows == PageReader(directory).read(RowFilter(), start, Bounds()).rows

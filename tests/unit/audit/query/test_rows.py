@@ -1,8 +1,13 @@
 """What readers are told: who got what, who ended it, and why."""
 
+import random
+from collections.abc import Iterator
 from typing import Any
 
+import pytest
+
 from raftlock.audit import encode_results
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.rows import OPERATIONS, TIMERS, rows_of
 from raftlock.audit.segments.format import Record
 from raftlock_wire.codec import pack
@@ -345,3 +350,31 @@ def test_a_repeated_acquire_does_not_take_the_count_of_a_release() -> None:
         ("acquire", None),
         ("release", 7),
     ]
+
+
+def mixed_records() -> Iterator[Record]:
+    """Yield entries that mix the acquires, waits, retries and releases of three names."""
+    log, rng = Log(), random.Random(1)
+    sessions = [log.open() for _ in range(3)]
+    for n in range(1, 40):
+        requests: list[tuple[Any, ...]] = []
+        for slot, name in enumerate(rng.choices(("a", "ab", "b"), k=8)):
+            acquire = (rng.choice(sessions), slot, n, name, f"{name}{n}", 0, rng.choice((0, 0, 9)))
+            request: tuple[Any, ...] = (int(Op.ACQUIRE), 7, *acquire, None)
+            if (held := log.table.lookup(name)) and rng.random() < 0.6:
+                request = (int(Op.RELEASE), 7, name, held.token)
+            requests += [request] * rng.choice((1, 1, 2))
+        log.entry(group := ("", ADDRESS, *requests))
+        entry = Entry(Index(log.index), Term(1), EntryKind.BATCH, 0, 0, pack((group,)))
+        yield Record(entry, encode_results(log.last))
+
+
+@pytest.mark.parametrize("row_filter", [RowFilter(resource="a"), RowFilter(prefix="a")])
+def test_skipping_other_resources_changes_no_matching_row(row_filter: RowFilter) -> None:
+    skipped = 0
+    for record in (*mixed_records(), *records()):
+        every = list(rows_of(record))
+        skipped += len(every) - len(list(rows_of(record, wanted=row_filter.wanted)))
+
+        assert list(row_filter.rows_in(record)) == list(filter(row_filter.matches, every))
+    assert skipped
