@@ -1,8 +1,9 @@
 """AsyncClient's requests that need no session: reads, the audit log and administration."""
 
+import asyncio
 import builtins
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Coroutine
 from typing import Any
 
 from raftlock.client import arguments, transfer
@@ -14,6 +15,9 @@ from raftlock.client.net.routing import Routing
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
+
+PAGE_AHEAD_AGE_MAX_S = 1.0
+"""A caller that is slower gets a new page. If it blocked the loop, the early request may have timed out."""
 
 
 class Queries(Routing):
@@ -180,17 +184,26 @@ class Queries(Routing):
     async def _pages(
         self, channel: Channel, by: ListBy, what: str | int, stale: bool
     ) -> AsyncIterator[builtins.list[values.LockInfo]]:
-        cursor = ""
-        while True:
+        """Yield a shard's pages. The node works on the next one while this one is decoded and used."""
 
-            def build(i: int, cursor: str = cursor) -> tuple[Any, ...]:
-                return (int(Op.LIST), i, int(by), what, cursor, limits.LIST_PAGE_MAX, stale)
+        def fetch(cursor: str) -> Coroutine[Any, Any, tuple[Any, ...]]:
+            request = (int(by), what, cursor, limits.LIST_PAGE_MAX, stale)
+            return self._request(lambda i: (int(Op.LIST), i, *request), channel)
 
-            answer = await self._request(build, channel)
-            yield [*map(values.lock_info, answer[4])]
-            cursor = answer[5]
-            if not cursor:
-                return
+        loop = asyncio.get_running_loop()
+        answer = await fetch("")
+        while cursor := answer[5]:
+            ahead = asyncio.Task(fetch(cursor), loop=loop, eager_start=True)
+            # The caller may never come back for it, and then its error is not worth a log record.
+            ahead.add_done_callback(lambda task: task.cancelled() or task.exception())
+            try:
+                await asyncio.sleep(0)  # sends the request
+                fresh_until = loop.time() + PAGE_AHEAD_AGE_MAX_S
+                yield [*map(values.lock_info, answer[4])]
+                answer = await (ahead if loop.time() < fresh_until else fetch(cursor))
+            finally:
+                ahead.cancel()
+        yield [*map(values.lock_info, answer[4])]
 
     async def force_release(
         self, resource: str, token: int, *, reason: str, now: bool = False

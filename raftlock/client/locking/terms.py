@@ -56,8 +56,13 @@ class Claim:
 
 
 def claim_of(resource: str, weight: int, limit: int) -> Claim:
-    """Decode the protocol's claim."""
-    return Claim(resource, shared=not limit, limit=limit if limit > 1 else None, weight=weight)
+    """Decode the protocol's claim, without the constructor's checks: the node has made them."""
+    claim = object.__new__(Claim)
+    object.__setattr__(claim, "resource", resource)
+    object.__setattr__(claim, "shared", not limit)
+    object.__setattr__(claim, "limit", limit if limit > 1 else None)
+    object.__setattr__(claim, "weight", weight)
+    return claim
 
 
 type Names = str | Claim | Iterable[str | Claim]

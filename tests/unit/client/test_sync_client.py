@@ -1,6 +1,7 @@
 """Client on a real socket, against a node that does as it is told: threads, losses, interrupts, forks."""
 
 import asyncio
+import math
 import os
 import queue
 import signal
@@ -20,6 +21,7 @@ from raftlock.client import (
     OutcomeUnknown,
     SyncLock,
     Unavailable,
+    queries,
 )
 from raftlock.client.clock import client_now_us
 from raftlock.client.threads.callbacks import Callbacks
@@ -497,8 +499,27 @@ def test_a_block_that_is_interrupted_at_its_edge_keeps_no_lock(
     assert len(node.seen(Op.RELEASE)) == 1
 
 
-def test_pages_are_fetched_as_they_are_read(client: Client, node: FakeNode) -> None:
+def test_a_list_fetches_one_page_ahead(
+    client: Client, node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """An empty page is not the end while it has a cursor."""
-    node.cursors = {"": "a", "a": "b"}
+    monkeypatch.setattr(queries, "PAGE_AHEAD_AGE_MAX_S", math.inf)
+    node.cursors = {"": "a", "a": "b", "b": "c"}
 
-    assert [len(node.seen(Op.LIST)) for _ in client.list_pages()] == [1, 2, 3]
+    for _, count in zip(client.list_pages(), (2, 3, 4, 4), strict=True):
+        client.check("r", 1)  # The node answers in order.
+        assert [request[4] for request in node.seen(Op.LIST)] == ["", "a", "b", "c"][:count]
+
+
+def test_a_slow_reader_of_a_list_gets_a_fresh_page(
+    client: Client, node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(queries, "PAGE_AHEAD_AGE_MAX_S", 0)
+    node.cursors = {"": "a", "a": "b"}
+    pages = client.list_pages()
+    next(pages)
+    client.check("r", 1)
+
+    del node.cursors["a"]
+
+    assert list(pages) == [[]]

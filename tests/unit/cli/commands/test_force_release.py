@@ -70,7 +70,7 @@ def test_every_page_is_released_and_a_newer_holder_is_spared(table: Table) -> No
 
     assert json.loads(result.stdout) == {"status": "OK", **counts, "now": True}
     assert table.held == {"leak:7": 10**9}
-    assert table.read_ahead <= 2 * LIST_PAGE_MAX + IN_FLIGHT_MAX + 2
+    assert table.read_ahead <= 3 * LIST_PAGE_MAX + IN_FLIGHT_MAX + 2
 
 
 def test_a_dry_run_lists_the_locks_and_ends_none(table: Table) -> None:
