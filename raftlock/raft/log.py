@@ -82,7 +82,7 @@ class Log:
     def term_at(self, index: int) -> Term | None:
         """Return the term at `index`, or None before the base or after the end."""
         if self.base_index < index <= self.last_index:
-            return self._term_of(index)
+            return self._recent[-1].term if index == self.last_index else self._term_of(index)
         return self.base_term if index == self.base_index else None
 
     def position(self, index: int) -> Position:

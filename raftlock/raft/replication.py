@@ -34,7 +34,10 @@ def replicate(state: RaftState, now_us: int) -> None:
             sent = _send_probe(state, peer, progress, again=heartbeat)
         else:
             sent = False
-        if not sent and (heartbeat or (state.round_wanted and progress.round_sent < state.round)):
+        # A peer that was just sent entries, and has acknowledged them, needs no heartbeat.
+        is_current = not progress.inflight and now_us < progress.current_until_us
+        wants_round = state.round_wanted and progress.round_sent < state.round
+        if not sent and (wants_round or (heartbeat and not is_current)):
             _send_heartbeat(state, peer, progress)
     state.round_wanted = False
 
@@ -66,6 +69,7 @@ def _send_window(
         progress.inflight_bytes += size
         progress.next_index = Index(message.entries[-1].index + 1)
         progress.round_sent = state.round
+        progress.current_until_us = now_us + config.heartbeat_us // 4
         # No fence: the leader's own write runs in parallel with replication.
         state.send(peer, message, after_write=0)
         sent = True

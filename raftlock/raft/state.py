@@ -91,6 +91,8 @@ class Progress:
     heard_us: int = 0
     acked_us: int = 0
     """When the window last advanced. After an election timeout, its messages count as lost."""
+    current_until_us: int = 0
+    """Until when the last entries that it was sent stand in for a heartbeat."""
     round: int = 0
     round_sent: int = 0
     snapshot: SnapshotMeta | None = None

@@ -40,5 +40,5 @@ class ReplicaConfig:
     leader_preference: str = "neutral"
     trace: bool = False
     """Whether to log every request frame at debug level."""
-    check_every_us: int = 5_000
+    check_every_us: int = 20_000
     """How often a busy leader looks for new deadlines. With 0, it does in every turn."""

@@ -57,7 +57,7 @@ from raftlock_wire.membership import Member, Membership
 
 log = logging.getLogger("raftlock.node")
 
-FOLLOW_EVERY_US = 20_000
+FOLLOW_EVERY_US = 50_000
 
 
 class Node:

@@ -84,6 +84,8 @@ class LocalRequests:
     def handle(self, origin: ClientConnection, requests: Sequence[Request]) -> None:
         """Answer or queue requests for which `is_local` holds."""
         answers: list[Answer] = []
+        if any(getattr(request, "stale", False) for request in requests):
+            self._applier.awaited(self._now_us)
         for request in requests:
             answer: Answer | None
             if type(request) is Hello:
@@ -119,5 +121,7 @@ class LocalRequests:
 
     def _read_stale(self, request: Get | Describe | List) -> Answer:
         applier, now_us = self._applier, self._now_us
+        if type(request) is List:
+            applier.wake_maintenance()
         age_ms = 0 if self._leadership.serving else max(0, (now_us - applier.fresh_us) // 1_000)
         return read_answer(applier.table, request, age_ms=age_ms, leases=None, now_us=now_us)

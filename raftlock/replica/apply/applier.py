@@ -42,12 +42,12 @@ applied, but for no longer than that turn took."""
 REST_US = 100_000
 """How long a node that is far behind pauses apply when it loses its leader. The next leader needs
 its vote and its disk, and each step of the election would wait for a long turn."""
-GATHER_FROM = 16
 GATHER_US = 50_000
 GATHER_SIZE = 256 << 10
-"""After an entry of GATHER_FROM commands, a follower lets entries accumulate up to this time or
-size. Applied back to back, they find the table in the CPU cache, and delay no log write. It does
-not while a key is watched, because that is how etcd's clients wait for a lock."""
+"""After applying, a follower lets entries accumulate up to this time or size. Applied back to back,
+they find the code and the table in the CPU cache, and delay no log write."""
+AWAITED_FOR_US = 1_000_000
+"""It does not for this long after a client has watched or read its table."""
 YIELD_US = 25_000
 """For this long after that, apply pauses for each log write, because the disk thread hardly gets
 the GIL otherwise, and the leader waits for that write. The bound is needed because a slow disk
@@ -105,14 +105,14 @@ class Applier:
         """Committed, and to be applied in this order."""
         self.deferred_free = DeferredFree()
         self.observers: list[Observer] = []
-        self.is_awaited = False
-        """Whether a client of this node waits for entries to be applied, so that none may gather."""
+        self._awaited_until_us = 0
         self.unmaintained_count = 0
         """The commands that were applied since maintenance last ran."""
         self.wake_maintenance = wake_nobody
         self.paused = False
         """Whether deferred maintenance runs first."""
         self._rests_until_us = self._gathers_until_us = self._yields_until_us = 0
+        self._gathered_size = 0
         self._busy_since_us: int | None = None
         """When the last turn began, if it left many entries unapplied."""
         self._task = scheduler.task(self._run, Stage.APPLY)
@@ -159,7 +159,19 @@ class Applier:
     def committed(self, entries: Sequence[Entry]) -> None:
         """Queue entries that Raft has committed."""
         self.entries += entries
+        self._gathered_size += sum([len(entry.data) for entry in entries])
         self._task.wake()
+
+    def awaited(self, now_us: int) -> None:
+        """Note that a client depends on this node's table, so that entries are applied promptly."""
+        if now_us >= self._awaited_until_us:
+            self._task.wake()
+        self._awaited_until_us = now_us + AWAITED_FOR_US
+
+    @property
+    def needs_maintenance(self) -> bool:
+        """Return whether so much was applied that maintenance must not wait."""
+        return self.unmaintained_count >= LONG_TURN_COMMANDS
 
     def maintained(self, *, has_more: bool) -> None:
         """Note that maintenance has run. While it `has_more` that was deferred, apply pauses."""
@@ -186,9 +198,9 @@ class Applier:
             self._yields_until_us = now_us + min(now_us - since_us, YIELD_US)
         if now_us < self._rests_until_us:
             return self._rests_until_us
-        if self._gathers_until_us and not self.is_awaited:
-            size = sum([len(entry.data) for entry in self.entries])
-            if now_us < self._gathers_until_us and size < GATHER_SIZE:
+        if self._gathers_until_us and now_us >= self._awaited_until_us:
+            is_full = self._gathered_size >= GATHER_SIZE or len(self.entries) >= APPLY_ENTRIES_MAX
+            if now_us < self._gathers_until_us and not is_full:
                 return self._gathers_until_us
             self._yields_until_us = min(now_us, self._gathers_until_us) + YIELD_US
         self._gathers_until_us = 0
@@ -198,7 +210,7 @@ class Applier:
     def _apply(self, now_us: int) -> None:
         """Apply as much as one turn may, and let the leader answer it."""
         leadership = self._leadership
-        commands, count, most = 0, 0, APPLY_COMMANDS_MAX
+        commands, most = 0, APPLY_COMMANDS_MAX
         if not leadership.serving and self._is_far_behind:
             most *= CATCH_UP_FACTOR
         for _ in range(min(len(self.entries), APPLY_ENTRIES_MAX)):
@@ -234,15 +246,14 @@ class Applier:
                 self._proposer.follow(self.table, applied, now_us)
             elif entry.index == leadership.serves_from:
                 leadership.serve(self.table)
-                self.wake_maintenance()
                 self._effects.notice("serving", term=entry.term)
             if entry.kind is EntryKind.MEMBERSHIP:
                 self._members.applied(entry)
         self._raft.applied(self.applied_index)
         self.unmaintained_count += commands
-        if self.unmaintained_count >= LONG_TURN_COMMANDS:
+        if self.needs_maintenance:
             self.wake_maintenance()
         if not self.entries:
-            self._gathers_until_us = now_us + GATHER_US if count >= GATHER_FROM else 0
+            self._gathers_until_us, self._gathered_size = now_us + GATHER_US, 0
         elif self._is_far_behind:
             self._busy_since_us = now_us

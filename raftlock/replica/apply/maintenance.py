@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 
 from raftlock.raft import Raft
-from raftlock.replica.apply.applier import LONG_TURN_COMMANDS, Applier
+from raftlock.replica.apply.applier import Applier
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects
@@ -17,7 +17,7 @@ from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.scheduler import Scheduler, Stage
 
-EVERY_US = 20_000
+EVERY_US = 50_000
 
 
 class Maintenance:
@@ -46,7 +46,7 @@ class Maintenance:
         self._recovered_index = raft.last_index
         """The last log index at startup."""
         self._task = scheduler.task(self._run, Stage.BACKGROUND, every_us=EVERY_US)
-        self.wake = applier.wake_maintenance = self._task.wake
+        self.wake = applier.wake_maintenance = leadership.wake_maintenance = self._task.wake
 
     def _run(self, now_us: int) -> None:
         self._run_slices(now_us)
@@ -84,8 +84,7 @@ class Maintenance:
     def _should_defer(self, now_us: int) -> bool:
         """Return whether this turn would include both a long apply and a part of a snapshot."""
         part_us = self._snapshots.wake_us
-        was_long = self._applier.unmaintained_count >= LONG_TURN_COMMANDS
-        return was_long and part_us is not None and part_us <= now_us
+        return self._applier.needs_maintenance and part_us is not None and part_us <= now_us
 
     def _maintain_timers(self, _now_us: int) -> None:
         if self._leadership.serving:

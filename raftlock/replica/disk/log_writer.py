@@ -62,7 +62,7 @@ class LogWriter:
         self.since_us = None
         self._last_us = now_us
         self._sealed = False
-        self._sealing.wake_at(now_us + SEAL_AFTER_US)
+        self._sealing.wake_at(now_us + SEAL_AFTER_US, SEAL_AFTER_US)
         # Start the next write before this turn issues any other job: a snapshot from a newer term
         # must not be installed before that term is durable.
         if self._writes:
@@ -128,7 +128,7 @@ class LogWriter:
         if self._sealed or self.since_us is not None:
             return
         if now_us < self._last_us + SEAL_AFTER_US:
-            self._sealing.wake_at(self._last_us + SEAL_AFTER_US)
+            self._sealing.wake_at(self._last_us + SEAL_AFTER_US, SEAL_AFTER_US)
         else:
             self._sealed = True
             self._effects.jobs.append(SealJob())

@@ -106,7 +106,7 @@ class Leadership:
         """The rows of the pages that await a ReadIndex round. One turn answers all of them."""
         self.member_requests: list[Read] = []
         """Confirmed requests about the members, for `Members` to answer."""
-        self.wake_members = wake_nobody
+        self.wake_members = self.wake_maintenance = wake_nobody
         self.count_refusal: Callable[[ClientConnection, Answer], None] = lambda _, __: None
         """Told of unlogged FORBIDDEN answers, for the audit."""
         self.renewals = Renewals(
@@ -287,6 +287,9 @@ class Leadership:
                 return queries.check(table, request)
             case Get() | Describe() | List():
                 self.pages -= page_rows(request)
+                if type(request) is List:
+                    # It may need an index that is not built yet.
+                    self.wake_maintenance()
                 return read_answer(table, request, age_ms=0, leases=self.leases, now_us=now_us)
             case ReadKeys():
                 return self._key_reads.keys(table, request)
@@ -414,6 +417,7 @@ class Leadership:
         """Start answering, now that the first entry of this term is applied (L5)."""
         self.serving = True
         self.leases.start_arming(table)
+        self.wake_maintenance()
 
     def end(self, appended: list[Batch]) -> None:
         """Answer all open requests: UNKNOWN if they were appended, otherwise NO_QUORUM (R4)."""

@@ -27,6 +27,8 @@ TURN_EVERY_US = 30_000
 
 It also bounds how late a new deadline is seen. Guarantee 4 allows 250 ms.
 """
+NEW_WAIT_US = 5_000
+"""A wait may be far shorter than any lease, so its deadline is looked at sooner."""
 _NO_GROUPS = b"\x90"
 
 
@@ -100,7 +102,7 @@ class Proposer:
         if has_sweeps(table):
             self._due_task.wake()
         elif applied.queued:
-            self._due_task.wake_at(now_us + self._check_every_us, self._check_every_us)
+            self._due_task.wake_at(now_us + NEW_WAIT_US, NEW_WAIT_US)
 
     def _collect_due(self, now_us: int) -> None:
         """Add what has fallen due to the next batch, and wait for the next deadline."""

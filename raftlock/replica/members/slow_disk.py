@@ -13,7 +13,7 @@ from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NO_NODE
 
-CHECK_EVERY_US = 10_000
+CHECK_EVERY_US = 20_000
 TRANSFER_EVERY_US = 60_000_000
 """The least time between transfers for a full disk, since every disk may be full."""
 

@@ -13,7 +13,7 @@ from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NodeId
 from raftlock_wire.requests import SetSettings, SetVersion
 
-REVIEW_EVERY_US = 20_000
+REVIEW_EVERY_US = 100_000
 
 
 class Upgrades:
@@ -38,12 +38,13 @@ class Upgrades:
         self._table_limit = TableLimit()
         self._memory_sizes = {config.node_id: config.memory_size}
         """The memory limit that each member last reported, in bytes."""
-        scheduler.task(self._review, Stage.COMMANDS, every_us=REVIEW_EVERY_US)
+        self._task = scheduler.task(self._review, Stage.COMMANDS, every_us=REVIEW_EVERY_US)
 
     def begin(self) -> None:
         """Start a leadership: what an earlier one proposed may be lost."""
         self._versions.begin()
         self._table_limit.begin()
+        self._task.wake()
 
     def memory_reported(self, peer: NodeId, sizes: tuple[int], _now_us: int) -> None:
         """Record a member's memory limit."""
@@ -57,6 +58,8 @@ class Upgrades:
 
     def _review(self, _now_us: int) -> None:
         if not self._leadership.serving:
+            if self._leadership.serves_from is not None:
+                self._task.retry()
             return
         table, members = self._table(), [m.node_id for m in self._raft.membership.members]
         if version := self._versions.to_raise(members, table.version):

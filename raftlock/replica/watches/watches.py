@@ -173,6 +173,7 @@ class Watches:
 
     def _run(self, now_us: int) -> None:
         if self.watchers:
+            self._applier.awaited(now_us)
             self._send_events(now_us)
         if self._feeds.ready:
             self._task.wake()

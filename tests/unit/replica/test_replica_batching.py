@@ -12,14 +12,13 @@ from raftlock_wire.status import Status
 from tests.unit.replica.kit import MS, RELEASE, Nodes, fail_over, keep_alive, with_lock
 
 GATHER_MS = applier.GATHER_US // MS
-LARGE = applier.GATHER_FROM
 
 # a follower's apply
 
 
-def follow(nodes: Nodes, conn: int, *, after: int) -> None:
-    """Let the followers apply an entry of so many commands, and learn that the next one is committed, which frees `r`."""
-    nodes.send(conn, *[(RELEASE, 10 + i, "other", 1) for i in range(after)])
+def follow(nodes: Nodes, conn: int) -> None:
+    """Let the followers apply an entry, and learn that the next one is committed, which frees `r`."""
+    nodes.send(conn, (RELEASE, 10, "other", 1))
     nodes.until(lambda: nodes.took(conn))
     nodes.until(lambda: len({replica.applied_index for replica in nodes.replicas.values()}) == 1)
     grant = nodes.table().lookup("r")
@@ -28,11 +27,20 @@ def follow(nodes: Nodes, conn: int, *, after: int) -> None:
         nodes.ask(conn, request, ms=5)
 
 
-@pytest.mark.parametrize(("commands", "waits"), [(LARGE - 1, False), (LARGE, True)])
-def test_apply_batching_starts_only_after_a_large_entry(commands: int, waits: bool) -> None:
+@pytest.mark.parametrize(
+    ("asked", "waits"),
+    [
+        ((int(Op.NODE_STATUS), 7), True),
+        ((int(Op.GET), 7, "r", True), False),
+        ((int(Op.WATCH), 7, 1, False, "r", None), False),
+    ],
+)
+def test_follower_batches_apply_unless_its_table_is_read_or_watched(asked, waits: bool) -> None:
     """The leader answers meanwhile, for the followers write as before. They catch up by themselves."""
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
-    follow(nodes, conn, after=commands)
+    nodes.run(40)
+    assert nodes.ask(nodes.connect(nodes.follower()), asked)[1] == Status.OK
+    follow(nodes, conn)
     table = nodes.table(nodes.follower())
 
     before = table.lock_count
@@ -45,7 +53,7 @@ def test_apply_batching_is_bounded_by_size(monkeypatch: pytest.MonkeyPatch) -> N
     """A follower with much to apply would let others lead first (`election.would_serve_late`)."""
     monkeypatch.setattr(applier, "GATHER_SIZE", 10)
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
-    follow(nodes, conn, after=LARGE)
+    follow(nodes, conn)
 
     assert nodes.table(nodes.follower()).lock_count == 0
 
@@ -54,7 +62,7 @@ def test_apply_batching_is_bounded_by_size(monkeypatch: pytest.MonkeyPatch) -> N
 def test_batched_apply_yields_to_a_write(ends: bool) -> None:
     """It is applied when the write is done, or has taken too long: a slow disk must not keep the table back."""
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
-    follow(nodes, conn, after=LARGE)
+    follow(nodes, conn)
     follower = nodes.follower()
     nodes.slow_disks = {follower}
     nodes.send(conn, (RELEASE, 6, "other", 1))
@@ -70,9 +78,10 @@ def test_batched_apply_yields_to_a_write(ends: bool) -> None:
 
 def test_a_follower_that_comes_to_lead_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """It serves with all that had gathered, long before the time for that is over."""
-    monkeypatch.setattr(applier, "GATHER_US", 60_000 * MS)
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
-    follow(nodes, conn, after=LARGE)
+    nodes.run(2 * GATHER_MS)
+    monkeypatch.setattr(applier, "GATHER_US", 60_000 * MS)
+    follow(nodes, conn)
 
     assert nodes.table(fail_over(nodes)).lock_count == 0
 

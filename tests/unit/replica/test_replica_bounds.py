@@ -6,6 +6,7 @@ import pytest
 
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.inbox import Inbox
+from raftlock.replica.apply import maintenance
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.jobs.disk import InstallJob, JobRunner, SaveSnapshotJob, StoreChunkJob
 from raftlock.replica.leases import timers
@@ -359,7 +360,7 @@ def test_a_snapshot_without_room_is_tried_again_when_there_is_room() -> None:
     before = snapshots_begun(nodes, leader)
     nodes.no_room = set()
     nodes.until(lambda: replica.log_writer.room)
-    nodes.run(5)
+    nodes.run(maintenance.EVERY_US // MS)
 
     assert (before > 0, snapshots_begun(nodes, leader) > before) == (True, True)
 

@@ -184,6 +184,7 @@ class RaftNode:
                     name(peer),
                     (p.next_index, p.match_index, p.mode.name, p.probe_sent, tuple(p.inflight)),
                     (self._since(p.heard_us), self._since(p.acked_us), p.round, p.round_sent),
+                    p.current_until_us > self._raft.state.heartbeat_due_us,
                 )
                 for peer, p in self._raft.state.progress.items()
             )

@@ -130,7 +130,6 @@ class KeyWatches:
                 self._subscribers[conn_id] = _Subscriber(origin)
             if not self.count:
                 self._applier.observers.append(self)
-                self._applier.is_awaited = True
             self.count += 1
             watcher = KeyWatcher(conn_id, request, request.start_revision or revision + 1)
             self._subscribers[conn_id].watchers[request.watch] = watcher
@@ -164,7 +163,7 @@ class KeyWatches:
         self.count -= 1
         if not self.count:
             self._applier.observers.remove(self)
-            self._applier.is_awaited, self._space, self._events = False, None, []
+            self._space, self._events = None, []
 
     # Waking
 
@@ -207,6 +206,7 @@ class KeyWatches:
 
     def _run(self, now_us: int) -> None:
         if self.count:
+            self._applier.awaited(now_us)
             self._prompt_commits.ask(now_us)
             self._send_events(now_us)
         if self.count:

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 import pytest
 
 from raftlock.replica.apply import applier as apply
-from raftlock.replica.apply import maintenance
 from raftlock.replica.disk import snapshot_policy
 from raftlock.replica.jobs.disk import SaveSnapshotJob
 from raftlock.replica.leader import batcher
@@ -22,7 +21,6 @@ def small_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_COMMANDS_MAX", ENTRY)
     monkeypatch.setattr(apply, "APPLY_COMMANDS_MAX", ENTRY)
     monkeypatch.setattr(apply, "LONG_TURN_COMMANDS", ENTRY)
-    monkeypatch.setattr(maintenance, "LONG_TURN_COMMANDS", ENTRY)
     monkeypatch.setattr(snapshot_policy, "PART_SIZE", 1)
     monkeypatch.setattr(snapshot_policy, "PAUSE_US", 0)
 

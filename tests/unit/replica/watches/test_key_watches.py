@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.replica.apply.applier import GATHER_FROM
 from raftlock.replica.watches.keys import idle, prompt_commits, watcher
 from raftlock.replica.watches.watches import EVENT_WORK, TURN_WORK_MAX
 from raftlock_wire import limits
@@ -234,8 +233,8 @@ def test_a_follower_wakes_a_watch_without_waiting_for_a_heartbeat(nodes, writer)
     for pause_ms in (0, 7, 2_000):
         reader.watch(b"a")
         nodes.run(pause_ms)
-        # After an entry this large, a follower without watches lets further ones accumulate.
-        writer.ask_each(WriteKeys, *[(Put(b"other"),)] * GATHER_FROM)
+        # After an entry, a follower without watches lets further ones accumulate.
+        writer.ask_each(WriteKeys, *[(Put(b"other"),)] * 16)
         nodes.run(3)
         delays.append(steps_until_event(reader, writer))
         reader.event()
