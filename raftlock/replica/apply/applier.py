@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from raftlock.locks import Applied, LockTable
-from raftlock.locks.state_machine import Group
+from raftlock.locks.state_machine import Group, Spill
 from raftlock.raft import Raft
 from raftlock.replica.apply.deferred_free import DeferredFree
 from raftlock.replica.audit.recorder import AuditRecorder
@@ -106,6 +106,8 @@ class Applier:
         self.deferred_free = DeferredFree()
         self.observers: list[Observer] = []
         self._awaited_until_us = 0
+        self.spill: Spill | None = None
+        """Takes the transitions of a large entry early. The observers then see only its last ones."""
         self.unmaintained_count = 0
         """The commands that were applied since maintenance last ran."""
         self.wake_maintenance = wake_nobody
@@ -226,7 +228,9 @@ class Applier:
             else:
                 groups = ()
             version = self.table.version
-            applied = self.table.apply(entry.index, entry.stamp_us, entry.wall_us, groups)
+            applied = self.table.apply(
+                entry.index, entry.stamp_us, entry.wall_us, groups, self.spill
+            )
             if self.table.version != version:
                 self._effects.notice(
                     "version_raised", version=self.table.version, index=entry.index

@@ -7,6 +7,7 @@ failed. They are kept encoded: that takes one call for each entry, and bounds th
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
+from itertools import chain
 
 from msgspec import Raw
 from msgspec.msgpack import Decoder, encode
@@ -26,7 +27,7 @@ REPLAY_WORK_MAX = 500
 """The work of one slice of a replay, in units of about a microsecond."""
 _SEARCHED_A_UNIT = 1_024
 
-_split = Decoder(list[tuple[Transition, Raw]]).decode
+_split = Decoder(list[list[tuple[Transition, Raw]]]).decode
 _decode_grant = Decoder(Grant).decode
 _decode_claim_grant = Decoder(ClaimGrant).decode
 _GRANT_HEADER = array_header(len(Grant.__struct_fields__))
@@ -41,10 +42,10 @@ class History:
         self.first_index = applied_index + 1
         """No transition is missing from this entry on."""
 
-    def add(self, index: int, transitions: Transitions) -> None:
-        """Keep the transitions of the latest entry, and forget the oldest ones."""
+    def add(self, index: int, slices: Sequence[Raw]) -> None:
+        """Keep the encoded transitions of the latest entry, and forget the oldest ones."""
         # msgspec leaves spare room behind what it encodes, which a copy does not have.
-        encoded = bytes(memoryview(encode(transitions)))
+        encoded = bytes(memoryview(encode(slices)))
         self._entries.append((index, encoded))
         self._size += len(encoded) + ENTRY_KEPT_SIZE
         while self._size > limits.WATCH_HISTORY_SIZE_MAX:
@@ -76,7 +77,7 @@ class History:
 def _replay_entry(watcher: Watcher, index: int, encoded: bytes, parcel: Parcel) -> bool:
     """Add the changes of one entry. Return whether all of them fitted."""
     position = 0
-    for transition, raw in _split(encoded):
+    for transition, raw in chain.from_iterable(_split(encoded)):
         stored = bytes(raw)
         is_plain = stored.startswith(_GRANT_HEADER)
         grant = _decode_grant(stored) if is_plain else _decode_claim_grant(stored)

@@ -73,6 +73,7 @@ class Watches:
         """All of them, each with the time at which its next event is due. The earliest first."""
         self._task = scheduler.task(self._run, Stage.WATCHES)
         applier.observers.append(self)
+        applier.spill = self._journal.take
 
     @property
     def backlog_size(self) -> int:

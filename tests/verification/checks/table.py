@@ -13,7 +13,7 @@ from raftlock.locks.context import Context
 from raftlock.locks.model import Waiter
 from raftlock.locks.operations import Handler
 from raftlock.locks.state import State
-from raftlock.locks.state_machine import Group
+from raftlock.locks.state_machine import Group, Spill
 from raftlock.locks.store.encoding import decode
 from raftlock_wire.answers import DeadlockEvent, Held
 from raftlock_wire.messages import Transition
@@ -82,6 +82,7 @@ class TableChecks:
         stamp_us: int,
         wall_us: int,
         groups: Sequence[Group],
+        spill: Spill | None = None,
     ) -> Applied:
         """Apply an entry, and check its effects if no node has applied it before."""
         if groups and table.stream is not None:
@@ -89,7 +90,8 @@ class TableChecks:
         first = index == self.highest + 1 and not (self.mixed and _exits_at(table, groups))
         if first:
             self.highest, self._applier, self._command_count = index, table, 0
-        applied = inner(table, index, stamp_us, wall_us, groups)
+        # The checks need all transitions, so only the other nodes spill theirs.
+        applied = inner(table, index, stamp_us, wall_us, groups, None if first else spill)
         self._applier = None
         if self.mixed is not None:
             self.mixed(table)

@@ -31,6 +31,7 @@ SMALL: Bounds = {
     **_of("raftlock.locks.commands.sweeps", SWEEP_STEPS_AT_ONCE=(1, 6, 500)),
     # A page must be able to scan a whole leaf, or its cursor would never advance.
     **_of("raftlock.locks.listing", PAGE_STEPS_MAX=(7, 4_000), SCAN_STEPS_MAX=(10, 20_000)),
+    **_of("raftlock.locks.state_machine", SPILL_FROM=(1, 2, 16)),
     **_of("raftlock.locks.store.claimed", PAGE_TOKENS=(1, 4, 256)),
     **_of("raftlock.locks.store.holders", HOLDER_SET_MIN=(1, 3, 16)),
     **_of("raftlock.locks.store.index", LEAF_MIN=(2,), LEAF_MAX=(4,)),

@@ -5,6 +5,7 @@ from itertools import count
 
 import pytest
 
+from raftlock.locks import state_machine
 from raftlock.replica.watches import history
 from raftlock.replica.watches.journal import Journal
 from raftlock_wire import limits
@@ -22,13 +23,18 @@ ids = count(1 << 20)
 @pytest.fixture
 def log(monkeypatch):
     """Return every change that is applied, as {(index, position): (resource, token)}."""
-    changes, applied = {}, Journal.applied
+    changes, claims, take, applied = {}, [], Journal.take, Journal.applied
+
+    def collect(journal, wall_us, transitions):
+        claims.extend((claim.resource, one.token) for _, one in transitions for claim in one.claims)
+        take(journal, wall_us, transitions)
 
     def note(journal, index, wall_us, transitions):
-        claims = [(claim.resource, one.token) for _, one in transitions for claim in one.claims]
-        changes.update({(index, position): claim for position, claim in enumerate(claims, 1)})
         applied(journal, index, wall_us, transitions)
+        changes.update({(index, position): claim for position, claim in enumerate(claims, 1)})
+        claims.clear()
 
+    monkeypatch.setattr(Journal, "take", collect)
     monkeypatch.setattr(Journal, "applied", note)
     return changes
 
@@ -74,6 +80,7 @@ def test_a_watch_gets_exactly_what_follows_its_cursor(log, monkeypatch, seed):
     """Watches begin inside entries, move between nodes, and come to a node that is behind them."""
     monkeypatch.setattr(limits, "WATCH_CHANGES_MAX", (1, 2, 1_000)[seed % 3])
     monkeypatch.setattr(history, "REPLAY_WORK_MAX", (3, 500)[seed % 2])
+    monkeypatch.setattr(state_machine, "SPILL_FROM", (1, 2, 16)[seed // 2])
     rng, nodes, watches = random.Random(seed), Nodes(), []
     nodes.lead()
     nodes.run(60)
