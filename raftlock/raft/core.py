@@ -196,7 +196,7 @@ class Raft:
 
     def stalled(self, missed_us: int) -> None:
         """Discount time in which this process was not running. Call it before the turn's input."""
-        election.leave_out_stall(self._state, missed_us)
+        election.discount_stall(self._state, missed_us)
 
     def tick(self, now_us: int) -> bool:
         """Run the timers, and return whether one was due.

@@ -17,7 +17,7 @@ def tick(state: RaftState, now_us: int) -> None:
         if not has_quorum_contact(state, now_us):
             state.become_follower(state.current_term, NO_NODE, now_us)
     elif now_us >= state.election_deadline_us:
-        defers = state.leader_id != NO_NODE and would_serve_late(state)
+        defers = state.leader_id != NO_NODE and has_apply_backlog(state)
         state.deferred_campaign |= defers
         state.reset_election_timer(now_us)
         if defers and state.leader_heard_us is None:
@@ -35,7 +35,7 @@ def _head_start_us(state: RaftState) -> int:
     return state.config.election_min_us // 3
 
 
-def leave_out_stall(state: RaftState, missed_us: int) -> None:
+def discount_stall(state: RaftState, missed_us: int) -> None:
     """Do not count time in which this node was not running as silence of its peers.
 
     A stalled leader sent nothing for them to answer. A follower's leader may have stalled with it,
@@ -48,7 +48,7 @@ def leave_out_stall(state: RaftState, missed_us: int) -> None:
         state.election_deadline_us += missed_us
 
 
-def would_serve_late(state: RaftState) -> bool:
+def has_apply_backlog(state: RaftState) -> bool:
     """Return whether this node has so much to apply that others should campaign first, once."""
     return takes_long_to_apply(state, state.log.last_index)
 
@@ -68,7 +68,7 @@ def takes_long_to_apply(state: RaftState, last: Index) -> bool:
 
 def has_quorum_contact(state: RaftState, now_us: int) -> bool:
     """Return whether a quorum, including this node, was heard within an election timeout."""
-    since = now_us - state.patience * state.config.election_min_us
+    since = now_us - state.timeout_multiplier * state.config.election_min_us
     heard = int(state.is_voter)
     for voter in state.voters:
         progress = state.progress.get(voter)
@@ -113,7 +113,7 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
         # that a candidate in an older one catches up.
         _answer(state, sender, message, granted=False)
         if message.pre_vote:
-            state.turned_down = (sender, message)
+            state.rejected_pre_vote = (sender, message)
         return
     up_to_date = (message.last_log_term, message.last_log_index) >= (
         state.log.last_term,
@@ -122,7 +122,7 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
     if message.pre_vote:
         _answer(state, sender, message, granted=up_to_date and message.term > state.current_term)
         if state.is_voter and message.term > state.current_term:
-            _meet_rival(state, sender, now_us, up_to_date=up_to_date)
+            _break_pre_vote_tie(state, sender, now_us, up_to_date=up_to_date)
         return
     if message.term > state.current_term:
         state.become_follower(message.term, NO_NODE, now_us)
@@ -136,7 +136,7 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
     _answer(state, sender, message, granted=granted)
 
 
-def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: bool) -> None:
+def _break_pre_vote_tie(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: bool) -> None:
     """Decide whether this node or a rival pre-candidate proceeds.
 
     If both did, or neither, it would cost another election timeout.
@@ -151,7 +151,7 @@ def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: boo
         state.election_deadline_us = max(state.election_deadline_us, after_rival_us)
     elif state.role is Role.FOLLOWER:
         defers = state.deferred_campaign or state.leader_id != NO_NODE
-        if defers and would_serve_late(state):
+        if defers and has_apply_backlog(state):
             # This node held back, but the rival lacks entries and cannot win. Get elected,
             # replicate them, then transfer leadership (`transfer.yield_leadership`).
             state.deferred_campaign = True
@@ -250,7 +250,7 @@ def on_link_lost(state: RaftState, peer: NodeId, now_us: int) -> None:
         state.election_deadline_us = min(
             state.election_deadline_us, now_us + state.rng.randrange(0, LINK_LOST_PAUSE_US)
         )
-        asked, state.turned_down = state.turned_down, None
+        asked, state.rejected_pre_vote = state.rejected_pre_vote, None
         if asked is not None:
             # That candidate noticed the loss first. Reconsidering its pre-vote is as safe as
             # receiving a duplicate.

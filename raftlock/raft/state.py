@@ -176,7 +176,7 @@ class RaftState:
         """The elections that this node has taken part in since the last commit."""
         self.progress: dict[NodeId, Progress] = {}
         self.election_deadline_us = 0
-        self.turned_down: tuple[NodeId, RequestVote] | None = None
+        self.rejected_pre_vote: tuple[NodeId, RequestVote] | None = None
         """The last pre-vote that was refused in favour of the current leader, and its sender."""
         self.deferred_campaign = False
         """Whether it let others campaign first because of its apply backlog, and has not led since.
@@ -247,10 +247,10 @@ class RaftState:
         """Draw a new election timeout (Raft 5.2)."""
         config = self.config
         timeout_us = self.rng.randrange(config.election_min_us, config.election_max_us)
-        self.election_deadline_us = now_us + self.patience * timeout_us
+        self.election_deadline_us = now_us + self.timeout_multiplier * timeout_us
 
     @property
-    def patience(self) -> int:
+    def timeout_multiplier(self) -> int:
         """The factor by which election and check-quorum timeouts are currently stretched.
 
         If busy disks or CPUs make a vote take longer than the timeout, each candidate is superseded

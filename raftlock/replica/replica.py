@@ -554,7 +554,7 @@ class Replica:
     def is_unconfirmed(self) -> bool:
         """Return whether this shard is in a set, but may have been replaced (S4)."""
         placement = self.placement
-        return placement is not None and placement.serves and not self.confirmation.is_given
+        return placement is not None and placement.serves and not self.confirmation.is_confirmed
 
     @property
     def serving(self) -> bool:

@@ -139,7 +139,7 @@ class Checks:
         return origin.reserve_sessions(frame.requests, self._applier.table)
 
     def _check_placement(self, _origin: ClientConnection, frame: Frame) -> Refused:
-        table, confirmed = self._applier.table, self._confirmation.is_given
+        table, confirmed = self._applier.table, self._confirmation.is_confirmed
         if (placement := placement_of(table, self._configured)) is None:
             return []
         return [

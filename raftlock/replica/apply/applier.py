@@ -113,7 +113,7 @@ class Applier:
         self.wake_maintenance = wake_nobody
         self.paused = False
         """Whether deferred maintenance runs first."""
-        self._rests_until_us = self._gathers_until_us = self._yields_until_us = 0
+        self._election_pause_until_us = self._gathers_until_us = self._yields_until_us = 0
         self._gathered_size = 0
         self._busy_since_us: int | None = None
         """When the last turn began, if it left many entries unapplied."""
@@ -155,8 +155,8 @@ class Applier:
 
     def leader_lost(self, now_us: int) -> None:
         """Handle the loss of a link to the leader."""
-        if self._is_far_behind and now_us >= self._rests_until_us:
-            self._rests_until_us = now_us + REST_US
+        if self._is_far_behind and now_us >= self._election_pause_until_us:
+            self._election_pause_until_us = now_us + REST_US
 
     def committed(self, entries: Sequence[Entry]) -> None:
         """Queue entries that Raft has committed."""
@@ -198,8 +198,8 @@ class Applier:
         since_us, self._busy_since_us = self._busy_since_us, None
         if since_us is not None and now_us - self._passed_us >= AWAITED_AFTER_US:
             self._yields_until_us = now_us + min(now_us - since_us, YIELD_US)
-        if now_us < self._rests_until_us:
-            return self._rests_until_us
+        if now_us < self._election_pause_until_us:
+            return self._election_pause_until_us
         if self._gathers_until_us and now_us >= self._awaited_until_us:
             is_full = self._gathered_size >= GATHER_SIZE or len(self.entries) >= APPLY_ENTRIES_MAX
             if now_us < self._gathers_until_us and not is_full:

@@ -80,7 +80,7 @@ class Completions:
     def _run_audit(self, _now_us: int) -> None:
         pending, self._pending_audit = self._pending_audit, []
         for job, result in pending:
-            self._effects.notices += self._recorder.take_back(job, result)
+            self._effects.notices += self._recorder.handle_completion(job, result)
         self._maintenance.wake()
 
     def _run(self, now_us: int) -> None:

@@ -165,7 +165,7 @@ class AuditRecorder:
         self.full = held.full and self._limit_known
         return self._count(held.dropped)
 
-    def take_back(self, job: AuditJob, result: Any) -> list[Notice]:
+    def handle_completion(self, job: AuditJob, result: Any) -> list[Notice]:
         """Handle a completed job, and return the events to log."""
         was_full = self.full
         finished = self.job_done(job, result)

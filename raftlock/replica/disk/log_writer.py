@@ -116,7 +116,7 @@ class LogWriter:
             self.room = room
             self._effects.notice("disk_has_room" if room else "disk_full")
 
-    def try_room(self, now_us: int) -> None:
+    def retry_preallocation(self, now_us: int) -> None:
         """Retry preallocation on a full disk, if a retry is due."""
         if self._out_of_space and now_us - self._room_tried_us >= ROOM_EVERY_US:
             self.prepare()

@@ -237,7 +237,7 @@ class Leadership:
             self._blocked.setdefault(-session_id, []).append(read)
             return
         self._touch(table, read.origin, session_id, read.receipt_us)
-        self.reads.add(read, pressing=False)
+        self.reads.add(read, urgent=False)
 
     def take_batch(self, table: LockTable) -> Batch:
         """Return the next entry's commands, with the renewal counts of the leases they affect."""

@@ -163,7 +163,7 @@ class Proposer:
     def _should_start_round(self) -> bool:
         """Return whether a caller waits for a round, an entry would carry it, or there was none for a while."""
         leadership = self._leadership
-        if leadership.reads.is_pressing or not self.had_round_lately:
+        if leadership.reads.is_urgent or not self.had_round_lately:
             return True
         return bool(leadership.batcher) and self.allowed
 

@@ -121,16 +121,16 @@ class Reads:
     def __init__(self) -> None:
         self._fresh: list[Waiting] = []
         self._asked: deque[tuple[int, list[Waiting]]] = deque()
-        self.is_pressing = False
+        self.is_urgent = False
         """Whether the next round is urgent. A keep-alive is not: it counts from when it was sent."""
         self.wake = wake_nobody
         """Called when a round is wanted."""
 
-    def add(self, waiting: Waiting, *, pressing: bool = True) -> None:
+    def add(self, waiting: Waiting, *, urgent: bool = True) -> None:
         """Queue a request for the next round that starts."""
         self._fresh.append(waiting)
-        self.is_pressing |= pressing
-        if len(self._fresh) == 1 or pressing:
+        self.is_urgent |= urgent
+        if len(self._fresh) == 1 or urgent:
             self.wake()
 
     def __len__(self) -> int:
@@ -149,7 +149,7 @@ class Reads:
     def round_begins(self, number: int) -> None:
         """Bind all queued requests to a round that is about to be sent."""
         self._asked.append((number, self._fresh))
-        self._fresh, self.is_pressing = [], False
+        self._fresh, self.is_urgent = [], False
 
     def confirmed(self, number: int) -> list[Waiting]:
         """Remove and return what waited for rounds up to `number`."""
@@ -164,5 +164,5 @@ class Reads:
         """Remove and return everything, after a loss of leadership."""
         everything = [waiting for _, batch in self._asked for waiting in batch] + self._fresh
         self._asked.clear()
-        self._fresh, self.is_pressing = [], False
+        self._fresh, self.is_urgent = [], False
         return everything

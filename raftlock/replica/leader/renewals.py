@@ -45,7 +45,7 @@ _OK = int(Status.OK)
 _receipt_us = attrgetter("receipt_us")
 
 
-class _Later(NamedTuple):
+class _DeferredRenewal(NamedTuple):
     """A renew request that waits for its turn: one frame may hold 70,000 leases."""
 
     renewal: Renewal
@@ -77,7 +77,7 @@ class Renewals:
         self._counters = counters
         self._forbidden = forbidden
         self._done = done
-        self._later: FairQueue[ClientConnection, _Later] = FairQueue()
+        self._later: FairQueue[ClientConnection, _DeferredRenewal] = FairQueue()
         self._blocked: dict[int, deque[RenewItem]] = {}
         """Renewals that wait for a logged command, by token, in the order of their receipt."""
         self._confirmed: deque[RenewItem | GroupRenewal] = deque()
@@ -118,7 +118,7 @@ class Renewals:
         if self._work_left > 0:
             self._start(table, renewal, receipt_us)
         else:
-            later = _Later(renewal, receipt_us, self._handled_us)
+            later = _DeferredRenewal(renewal, receipt_us, self._handled_us)
             self._later.add(renewal.origin, later, limits.RENEW_ITEMS_MAX, renewal.origin.tenant)
 
     def _start(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:

@@ -23,13 +23,13 @@ class Confirmation:
         self._raft = raft
         self._versions = versions
         self._effects = effects
-        self.is_given = False
+        self.is_confirmed = False
 
     def give(self, by: str) -> None:
         """Accept a confirmation, and tell the other members. `by` is for the log."""
-        if self.is_given or not self._is_sharded:
+        if self.is_confirmed or not self._is_sharded:
             return
-        self.is_given = True
+        self.is_confirmed = True
         self._effects.notice("shard_confirmed", by=by)
         for member in self._raft.membership.members:
             if member.node_id != self._node_id:
@@ -41,7 +41,7 @@ class Confirmation:
 
     def link_made(self, peer: NodeId) -> None:
         """Tell a member that may have restarted, or missed the message."""
-        if self.is_given:
+        if self.is_confirmed:
             self._tell(peer)
         elif not self._understands(peer):
             # It cannot tell us, and would grant without a confirmation if it led.

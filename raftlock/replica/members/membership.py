@@ -207,7 +207,7 @@ class Members:
         self._pending: Read | None = None
         """The request whose change is in the log, at `_pending_index`."""
         self._pending_index = Index(0)
-        self._told_behind: tuple[str, str, int, str] | None = None
+        self._last_lag_refusal: tuple[str, str, int, str] | None = None
         """The client and the member of the last refusal, if its cause was that a node has yet to catch up."""
         leadership.wake_members = scheduler.task(self._run, Stage.COMMANDS).wake
 
@@ -327,7 +327,7 @@ class Members:
         if table.placement is None or not table.placement.serves:
             why = "this cluster is not in a set of shards"
             return Refused(id=request.id, cause="no_set", why=why)
-        if not self._confirmation.is_given:
+        if not self._confirmation.is_confirmed:
             self._leadership.batcher.command(_record(read, request, Status.OK, ""))
             self._confirmation.give("an administrator")
         return Answer(id=request.id)
@@ -336,9 +336,9 @@ class Members:
         """Log a refusal, except the repeats of a client that polls for a node to catch up."""
         asked = (read.origin.principal, read.origin.address, request.node_id, request.incarnation)
         is_polled = refusal.cause in ("behind", "audit")
-        if is_polled and asked == self._told_behind:
+        if is_polled and asked == self._last_lag_refusal:
             return
-        self._told_behind = asked if is_polled else None
+        self._last_lag_refusal = asked if is_polled else None
         record = _record(read, request, Status.REFUSED, f"{refusal.cause}: {refusal.why}")
         self._leadership.batcher.command(record)
 

@@ -68,21 +68,21 @@ class DiskGuard:
         elif self._lags_since_us is None:
             self._lags_since_us = now_us
         elif now_us - self._lags_since_us >= self._stuck_us // 2 and not raft.transferring:
-            self._left_behind(log_writer.since_us, now_us)
+            self._handle_disk_lag(log_writer.since_us, now_us)
         if self._lags_since_us is not None:
             # The lag must be unbroken, so no turn may be missed.
             self._task.retry()
         if not log_writer.room:
             self._without_room(now_us)
 
-    def _left_behind(self, since_us: int, now_us: int) -> None:
+    def _handle_disk_lag(self, since_us: int, now_us: int) -> None:
         if self._proposer.on_trial:
             self._start_transfer("disk_slow", now_us)
         elif now_us - max(since_us, self._counted_from_us) > self._stuck_us:
             self._proposer.want_trial()
 
     def _without_room(self, now_us: int) -> None:
-        self._log_writer.try_room(now_us)
+        self._log_writer.retry_preallocation(now_us)
         if self._raft.role is not Role.LEADER or self._raft.transferring:
             return
         if self._transferred_us is None or now_us - self._transferred_us >= TRANSFER_EVERY_US:

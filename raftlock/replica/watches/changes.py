@@ -56,7 +56,7 @@ def _encode(kind: Kind, cause: str, grant: Grant, claim: Claim, place: Place) ->
     return encode(change)
 
 
-class Parcel:
+class ChangeBatch:
     """The changes of one event, and the work that it took to find them."""
 
     def __init__(self, size_max: int) -> None:

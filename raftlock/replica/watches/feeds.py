@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections import Counter, OrderedDict
 
 from raftlock.locks import Grant
-from raftlock.replica.watches.changes import Parcel, Place, encode_change
+from raftlock.replica.watches.changes import ChangeBatch, Place, encode_change
 from raftlock.replica.watches.history import Transitions
 from raftlock.replica.watches.watcher import Watcher
 from raftlock_wire import limits
@@ -92,7 +92,7 @@ class Feeds:
                 if watcher.cursor < place:
                     self.restart(watcher, Reset.SNAPSHOT)
 
-    def read(self, watcher: Watcher, parcel: Parcel) -> bool:
+    def read(self, watcher: Watcher, parcel: ChangeBatch) -> bool:
         """Add the changes that wait for a watcher. Return whether none is left."""
         feed, offset = self._feeds_like(watcher)[watcher.request.name], watcher.offset
         assert offset is not None

@@ -13,7 +13,7 @@ from msgspec import Raw
 from msgspec.msgpack import Decoder, encode
 
 from raftlock.locks import ClaimGrant, Grant
-from raftlock.replica.watches.changes import Parcel, encode_change
+from raftlock.replica.watches.changes import ChangeBatch, encode_change
 from raftlock.replica.watches.watcher import Watcher
 from raftlock_wire import limits
 from raftlock_wire.codec import array_header
@@ -59,7 +59,7 @@ class History:
         self._size = 0
         self.first_index = index + 1
 
-    def replay(self, watcher: Watcher, parcel: Parcel) -> bool:
+    def replay(self, watcher: Watcher, parcel: ChangeBatch) -> bool:
         """Add a slice of the changes after a watcher's cursor. Return whether none is left."""
         entries, name = self._entries, watcher.request.name.encode()
         for at in range(bisect_left(entries, watcher.cursor[:1]), len(entries)):
@@ -74,7 +74,7 @@ class History:
         return True
 
 
-def _replay_entry(watcher: Watcher, index: int, encoded: bytes, parcel: Parcel) -> bool:
+def _replay_entry(watcher: Watcher, index: int, encoded: bytes, parcel: ChangeBatch) -> bool:
     """Add the changes of one entry. Return whether all of them fitted."""
     position = 0
     for transition, raw in chain.from_iterable(_split(encoded)):

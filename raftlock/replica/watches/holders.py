@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from raftlock.locks import LockTable
 from raftlock.locks.listing import PAGE_STEPS_MAX
 from raftlock.locks.store.index import LEAF_MAX
-from raftlock.replica.watches.changes import Parcel, encode_holder
+from raftlock.replica.watches.changes import ChangeBatch, encode_holder
 from raftlock.replica.watches.watcher import Watcher
 from raftlock_wire.messages import ListBy
 
@@ -19,7 +19,7 @@ _HOLDER_WORK = 4
 _INDEX_WORK = 20
 
 
-def read_holders(table: LockTable, watcher: Watcher, parcel: Parcel) -> bool:
+def read_holders(table: LockTable, watcher: Watcher, parcel: ChangeBatch) -> bool:
     """Add the holders after the last one that a watcher was sent. Return whether none is left."""
     assert watcher.scanned is not None
     last, last_token = watcher.scanned
@@ -41,7 +41,7 @@ def read_holders(table: LockTable, watcher: Watcher, parcel: Parcel) -> bool:
 
 
 def _names_from(
-    table: LockTable, watcher: Watcher, start: str, parcel: Parcel
+    table: LockTable, watcher: Watcher, start: str, parcel: ChangeBatch
 ) -> Iterable[str | None]:
     """Return the names in order, and None in place of those that a later slice must read."""
     request = watcher.request

@@ -16,7 +16,7 @@ from raftlock.replica.clients.frames import bad_request
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.scheduler import SLACK_US, Scheduler, Stage
-from raftlock.replica.watches.changes import Parcel
+from raftlock.replica.watches.changes import ChangeBatch
 from raftlock.replica.watches.cut_off import WHY_CUT_OFF, CutOff
 from raftlock.replica.watches.holders import read_holders
 from raftlock.replica.watches.journal import Journal
@@ -209,7 +209,7 @@ class Watches:
             self._end(watcher, WatchEnd.FORBIDDEN)
             return EVENT_WORK
         share = limits.WATCH_UNACKNOWLEDGED_SIZE_MAX // len(self._by_connection[origin.conn_id])
-        parcel, reset, was_synced = Parcel(min(share, EVENT_SIZE_MAX)), "", True
+        parcel, reset, was_synced = ChangeBatch(min(share, EVENT_SIZE_MAX)), "", True
         if not watcher.unacknowledged:
             reset = self._restart_if_needed(watcher)
             was_synced = watcher.cursor != UNSYNCED
@@ -255,7 +255,7 @@ class Watches:
             return Reset.UNKNOWN.value
         return ""
 
-    def _fill(self, watcher: Watcher, parcel: Parcel) -> bool:
+    def _fill(self, watcher: Watcher, parcel: ChangeBatch) -> bool:
         """Add a slice of what a watcher has not been sent. Return whether that was all."""
         if watcher.offset is None:
             if not self._journal.history.replay(watcher, parcel):

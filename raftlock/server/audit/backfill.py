@@ -185,10 +185,10 @@ class Backfiller:
                 return self._install(FillJob(gap.first), newer)
         for peer in newer:
             with self._asking(peer):
-                self._look_behind(peer, wanted, view)
+                self._probe_older_segments(peer, wanted, view)
         return False
 
-    def _look_behind(self, peer: NodeId, wanted: GapToFill, view: BackfillView) -> None:
+    def _probe_older_segments(self, peer: NodeId, wanted: GapToFill, view: BackfillView) -> None:
         """Note if a member has older segments of a gap whose last one is lost, and with it their digests."""
         if (part := self._ask_block(peer, wanted.gap.last, 0, 0)).size:
             header = decode_header(part.data, file=FETCHED)
@@ -260,7 +260,7 @@ class Backfiller:
                     self._spool.write(block)
                     size += len(block)
                 check_blocks(self._spool.pread, header, size, rest=self._throttle)
-        except _NobodyHasIt:
+        except _BlockUnavailable:
             if self._obstacles:
                 self._obstacles |= dict.fromkeys(suppliers, "another member has the rest")
             return False
@@ -286,7 +286,7 @@ class Backfiller:
                         # It probably has the next one too, and a member that is down costs a timeout.
                         peers.insert(0, peers.pop(peers.index(peer)))
                     return peer, block
-        raise _NobodyHasIt
+        raise _BlockUnavailable
 
     def _chunks(self, part: Part, ask: Callable[[int], Part]) -> Iterator[bytes]:
         """Yield a first part's data, and then the rest of its file or block."""
@@ -304,5 +304,5 @@ class Backfiller:
                 raise FileNotFoundError("the file was deleted meanwhile")
 
 
-class _NobodyHasIt(Exception):
+class _BlockUnavailable(Exception):
     """No member that answered has a block."""

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Protocol
 
-GIVE_WAY_S = 0.000_001
+YIELD_S = 0.000_001
 """The shortest possible sleep. Linux adds 50 us of timer slack, which is enough for a waiting thread to wake."""
 
 
@@ -59,7 +59,7 @@ class DiskThread[JobT]:
         commit, for as long as they continue. A shorter interval only moves the threshold; a real sleep hands the GIL over.
         """
         if self._finished < self._submitted:
-            time.sleep(GIVE_WAY_S)
+            time.sleep(YIELD_S)
 
     def stop(self) -> None:
         """Finish the queued jobs and stop the thread."""

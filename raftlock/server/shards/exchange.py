@@ -77,7 +77,7 @@ class ShardExchange:
         replica = self._replica
         cluster = record_of(replica.config.cluster_id, replica.raft.committed_membership)
         leads = replica.serving and replica.table.initialised
-        return Report(leads, replica.placement, cluster, replica.confirmation.is_given)
+        return Report(leads, replica.placement, cluster, replica.confirmation.is_confirmed)
 
     def _step(self, placement: Placement) -> None:
         if placement.set_id and placement != self._logged:

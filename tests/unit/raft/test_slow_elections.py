@@ -75,8 +75,8 @@ def test_election_timeout_doubles_and_resets_on_commit() -> None:
     seen = []
     for elections in range(7):
         raft.state.elections = elections
-        seen.append(raft.state.patience)
+        seen.append(raft.state.timeout_multiplier)
     raft.state.commit_to(Index(1))
-    seen.append(raft.state.patience)
+    seen.append(raft.state.timeout_multiplier)
 
     assert seen == [1, 1, 2, 4, 8, 8, 8, 1]

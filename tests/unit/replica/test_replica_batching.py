@@ -50,7 +50,7 @@ def test_follower_batches_apply_unless_its_table_is_read_or_watched(asked, waits
 
 
 def test_apply_batching_is_bounded_by_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A follower with much to apply would let others lead first (`election.would_serve_late`)."""
+    """A follower with much to apply would let others lead first (`election.has_apply_backlog`)."""
     monkeypatch.setattr(applier, "GATHER_SIZE", 10)
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
     follow(nodes, conn)

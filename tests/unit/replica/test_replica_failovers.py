@@ -46,7 +46,7 @@ def far_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[Nodes, int]:
     """Return nodes, and a connection to the leader. The first follower has a thousand small entries to apply."""
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
     with monkeypatch.context() as stuck:
-        stuck.setattr(nodes.replicas[nodes.follower()].applier, "_rests_until_us", 1 << 60)
+        stuck.setattr(nodes.replicas[nodes.follower()].applier, "_election_pause_until_us", 1 << 60)
         for _ in range(1_000):
             nodes.ask(conn, (RELEASE, 4, "other", 1))
     return nodes, conn

@@ -137,7 +137,7 @@ def test_restarted_node_is_confirmed_by_a_confirmed_or_older_member(
 ):
     served, _, _ = shard_zero(joined=True, confirmed=False)
     restarted, peer = served.replicas[1], served.replicas[2]
-    peer.confirmation.is_given = peer_is_confirmed
+    peer.confirmation.is_confirmed = peer_is_confirmed
 
     restarted.link_made(2, peer_version)
     peer.link_made(1, CONFIRMED_SINCE)

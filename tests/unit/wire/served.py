@@ -138,7 +138,7 @@ class Served:
         replica = self.replicas[i]
         wall_us = WALL_US + self.now_us - START_US
         # The clock stands still from one request to the next: a keep-alive would wait for ever for others to join it.
-        replica.leadership.reads.is_pressing = True
+        replica.leadership.reads.is_urgent = True
         effects = replica.turn(self.now_us, wall_us)
         for job in effects.jobs:
             replica.job_done(job, self._runners[i].run(job))

@@ -304,7 +304,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if admission._leadership.serving and admission.inbox.held_back:
             saw("a new leader holds requests until it serves")
 
-    def try_room(log_writer: LogWriter, _: int) -> None:
+    def retry_preallocation(log_writer: LogWriter, _: int) -> None:
         if not log_writer.room:
             saw("a node is without room for the next segment")
 
@@ -330,7 +330,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         (Leadership, "end", end),
         (Clients, "leader_lost", leader_lost),
         (Admission, "_drain", drain),
-        (LogWriter, "try_room", try_room),
+        (LogWriter, "retry_preallocation", retry_preallocation),
         (
             Proposer,
             "want_trial",

@@ -177,7 +177,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="nodes that share a disk lose their leader whenever it is busy",
         edits=(
             Edit(
-                "raftlock.replica.members.slow_disk:DiskGuard._left_behind",
+                "raftlock.replica.members.slow_disk:DiskGuard._handle_disk_lag",
                 "if self._proposer.on_trial",
                 "if not self._proposer.on_trial",
             ),

@@ -40,7 +40,7 @@ class Node:
             self._log_writer.write(
                 Write(self._written, None, (entry(self._written, data=bytes(size)),)), self._now_us
             )
-            self._log_writer.try_room(self._now_us)
+            self._log_writer.retry_preallocation(self._now_us)
             self._do_jobs()
             self._now_us += every_us
         return [notice.event for notice in self._effects.take(0).notices]
