@@ -79,6 +79,7 @@ REPLICA_LAYERS = [
     "watches",
     "admission",
     "consensus peers status",
+    "components",
     "replica",
 ]
 """The folders and modules of `replica`. Each imports only from earlier lines."""

@@ -59,7 +59,7 @@ def _typed(message: Array, asked: type[Request]) -> Answer:
     """Return the answers that `screen` acts on as their types, and of any other only the head."""
     request_id, status, final, *fields = message
     match status, fields:
-        case Status.OK, [session, ttl_ms, count, *_] if OPERATIONS[asked].attaches:
+        case Status.OK, [int(session), int(ttl_ms), count, *_] if OPERATIONS[asked].attaches:
             return SessionOpened(id=request_id, session=session, ttl_ms=ttl_ms, count=count)
         case Status.OK, [[*items]] if OPERATIONS[asked].route is Route.RENEW:
             return Renewed(id=request_id, final=final, items=[_typed_item(one) for one in items])

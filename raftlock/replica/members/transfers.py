@@ -82,6 +82,7 @@ class Transfers:
         self.closing = False
         """Whether the node holds all new requests, so that those in flight can finish."""
         self._task = scheduler.task(self._run, Stage.BACKGROUND, every_us=REVIEW_EVERY_US)
+        self.wake = self._task.wake
 
     def received(self, peer: NodeId, state: TransferState, now_us: int) -> None:
         """Handle a member's state."""

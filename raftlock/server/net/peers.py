@@ -159,7 +159,7 @@ class Peers:
             self._node.log_throttle.warn("peer_without_tls", peer=peer, why=why)
         else:
             self._node.log_throttle.warn(
-                "peer_unreached", peer=peer, at=self._address(peer), why=why
+                "peer_unreached", peer=peer, address=self._address(peer), why=why
             )
         self._try_other_address(peer)
 
