@@ -178,6 +178,8 @@ class Watches:
             self._send_events(now_us)
         if self._feeds.ready:
             self._task.wake()
+            if self._applier.table.index.wants_turn:
+                self._applier.wake_maintenance()
         elif self.watchers:
             self._task.wake_at(min(next(iter(self.watchers.values())), self._cut_off.due_us))
             self._task.wake_at(now_us + REVIEW_EVERY_US, SLACK_US)

@@ -223,6 +223,21 @@ def test_many_holders_come_in_bounded_events_once_the_index_is_built(nodes, monk
     assert [len(event.changes) for event in observer.events] == [0, 1_000, 500]
 
 
+def test_watch_that_needs_the_index_starts_building_it_at_once(nodes, monkeypatch):
+    """The watch asks for every turn while it waits, so the node would spin."""
+    monkeypatch.setattr(name_index, "LIST_MERGE_MAX", 50)
+    Locker(nodes).hold_each([f"p/{i}" for i in range(100)])
+    nodes.run(100)
+    nodes.step(60 * MS)
+    observer = Observer(nodes, "p/", prefix=True)
+    observer.open()
+
+    for _ in range(25):
+        nodes.step(1)
+
+    assert not any(replica.table.index.wants_turn for replica in nodes.replicas.values())
+
+
 def test_the_holders_continue_past_a_full_leaf_of_the_index():
     nodes = Nodes(1)
     nodes.lead()
