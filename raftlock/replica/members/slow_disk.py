@@ -69,8 +69,9 @@ class DiskGuard:
             self._lags_since_us = now_us
         elif now_us - self._lags_since_us >= self._stuck_us // 2 and not raft.transferring:
             self._handle_disk_lag(log_writer.since_us, now_us)
-        if self._lags_since_us is not None:
-            # The lag must be unbroken, so no turn may be missed.
+        is_late = log_writer.since_us is not None and now_us - log_writer.since_us >= CHECK_EVERY_US
+        if is_late or self._lags_since_us is not None:
+            # A lag must be seen when it begins, and be unbroken, so no turn may be missed.
             self._task.retry()
         if not log_writer.room:
             self._without_room(now_us)
