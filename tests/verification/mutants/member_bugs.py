@@ -33,7 +33,8 @@ BUGS: tuple[Mutant, ...] = (
                 "self.reads.add(Read(origin, request, receipt_us))",
                 "at_once = OPERATIONS[type(request)].route is Route.MEMBERS\n"
                 "        add = self.member_requests.append if at_once else self.reads.add\n"
-                "        add(Read(origin, request, receipt_us))",
+                "        add(Read(origin, request, receipt_us))\n"
+                "        self.wake_members()",
             ),
         ),
         directed=f"{_DIRECTED}test_a_leader_that_lost_its_majority_begins_no_change",
