@@ -229,7 +229,9 @@ class Clients:
         refused: Refused = []
         for request in frame.requests:
             if request.id in outstanding:
-                problem = f"{request.id} is already the id of an unanswered request"
+                problem = (
+                    f"{request.id} is the id of an unanswered request: give each request its own"
+                )
                 refused.append((request, bad_request(request.id, "request_id", problem)))
             else:
                 outstanding[request.id] = type(request)

@@ -137,11 +137,6 @@ class Reads:
         return len(self._fresh) + sum(len(batch) for _, batch in self._asked)
 
     @property
-    def awaits_round(self) -> bool:
-        """Return whether a round is under way."""
-        return bool(self._asked)
-
-    @property
     def wants_round(self) -> bool:
         """Return whether a round may begin: one is wanted, and none is under way."""
         return bool(self._fresh) and not self._asked

@@ -254,11 +254,11 @@ def test_unblocked_renewal_starts_a_quorum_check_at_once(
         nodes.send(conn, request)
         nodes.run(3)
     nodes.frozen.clear()
-    reads = nodes.replicas[leader].leadership.reads
-    before = reads.awaits_round
+    state = nodes.replicas[leader].raft.state
+    before = state.round
     nodes.until(lambda: nodes.table().lookup("r") != grant)
 
-    assert (before, reads.awaits_round) == (False, True)
+    assert state.round == before + 1
 
 
 def test_renewals_of_one_lease_serialize_in_linear_time() -> None:
