@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 from raftlock.admin.init.plan import Node, Plan
-from raftlock.replica.access.authorization import MAY, digest_of
+from raftlock.replica.access.authorization import GATEWAY, MAY, digest_of
 from raftlock.transport.hosts import ip_of, is_loopback
 
 ADMIN = "admin"
@@ -72,7 +72,7 @@ def access_file(admin_key: str) -> str:
 
 [[allow]]
 who = ["{ADMIN}"]
-may = {_toml(MAY)}
+may = {_toml([word for word in MAY if word != GATEWAY])}
 
 [keys]
 {ADMIN} = "sha256:{digest_of(admin_key)}"

@@ -25,8 +25,8 @@ from raftlock_wire.requests import (
 from raftlock_wire.status import Status
 
 LOCK, READ, FORCE, MEMBERS = "lock", "read", "force", "members"
-BACKUP = "backup"
-MAY = (LOCK, READ, FORCE, MEMBERS, BACKUP)
+BACKUP, GATEWAY = "backup", "gateway"
+MAY = (LOCK, READ, FORCE, MEMBERS, BACKUP, GATEWAY)
 
 
 class Rule(NamedTuple):
@@ -46,6 +46,8 @@ class Rights(NamedTuple):
     force: tuple[str, ...]
     members: bool
     backup: bool = False
+    gateway: bool = False
+    """Whether it may open a link, and so send requests in the name of any other principal."""
 
     @property
     def locks_all(self) -> bool:
@@ -124,6 +126,7 @@ class Access:
             force=prefixes(FORCE),
             members=any(MEMBERS in rule.may for rule in mine),
             backup=any(BACKUP in rule.may for rule in mine),
+            gateway=any(GATEWAY in rule.may for rule in mine),
         )
 
 

@@ -17,8 +17,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftlock.replica.access.authorization import BACKUP, MAY, Access, Rule, digest_of
-from raftlock.replica.access.principals import PRINCIPAL, SUBJECT, issuer_and_subject
+from raftlock.replica.access.authorization import BACKUP, GATEWAY, MAY, Access, Rule, digest_of
+from raftlock.replica.access.principals import PRINCIPAL, SUBJECT, is_pattern, issuer_and_subject
 from raftlock.server.config.access_fields import (
     Wrong,
     only_known,
@@ -151,6 +151,12 @@ def _rule(raw: Mapping[str, Any], place: str, wrong: Wrong) -> Rule:
     if BACKUP in may and "" not in locks:
         problem = "a backup holds every etcd key: allow it in a rule without `locks`"
         raise wrong(f"{place}, may", problem)
+    if GATEWAY in may and "" not in locks:
+        problem = "a gateway can act as any client: allow it in a rule without `locks`"
+        raise wrong(f"{place}, may", problem)
+    if GATEWAY in may and (pattern := min(filter(is_pattern, who), default="")):
+        problem = f"a gateway can act as any client: name each gateway instead of {pattern!r}"
+        raise wrong(f"{place}, who", problem)
     for prefix in locks:
         if problem := _problem_of_prefix(prefix, who):
             raise wrong(f"{place}, locks", f"{prefix!r} {problem}")

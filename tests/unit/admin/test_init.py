@@ -113,7 +113,7 @@ def test_secrets_are_private_and_only_the_administrator_has_its_own(out):
     assert {(out / name).stat().st_mode & 0o777 for name in secrets} == {0o600}
     assert {folder.stat().st_mode & 0o777 for folder in out.iterdir()} == {0o700}
     assert access.owner_of(digest_of(key)) == "admin"
-    assert [(rule.who, rule.may) for rule in access.rules] == [({"admin"}, set(MAY))]
+    assert [(rule.who, rule.may) for rule in access.rules] == [({"admin"}, set(MAY) - {"gateway"})]
 
 
 def test_only_the_first_node_of_a_new_cluster_gets_the_new_cluster_file(out):

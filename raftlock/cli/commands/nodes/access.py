@@ -169,6 +169,8 @@ def _describe(rights: Rights) -> list[str]:
         lines.append("members")
     if rights.backup:
         lines.append("backup")
+    if rights.gateway:
+        lines.append("gateway (can act as any client)")
     return lines or ["nothing"]
 
 

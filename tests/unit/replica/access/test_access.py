@@ -6,9 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftlock.cli.commands.nodes.access import access_show
 from raftlock.replica import replica as replica_module
 from raftlock.replica.access.authorization import MAY, Access, Rights, Rule, denied, digest_of
 from raftlock.server.config.access_file import AccessFile, new_key, read_access
@@ -241,6 +243,10 @@ def test_a_file_is_read_as_people_write_it(tmp_path: Path, clean: str, typed: st
         ("[[allow]]\nwho = []\nmay = ['write']", "allow 1, may: 'write' is not one of lock, read, force, members"),
         ("[[allow]]\nwho = []\nmay = []\nlock = ['x']", "allow 1: 'lock' is not known; did you mean locks?"),
         ("[[allow]]\nwho = []\nmay = []\nlocks = ['x/*']", "allow 1, locks: 'x/*' contains a *: write a plain prefix, without wildcards"),
+        ("[[allow]]\nwho = ['a', '*']\nmay = ['Gateway']", "allow 1, who: a gateway can act as any client: name each gateway instead of '*'"),
+        ("[[allow]]\nwho = ['jwt:*']\nmay = ['gateway']", "name each gateway instead of 'jwt:*'"),
+        ("[[allow]]\nwho = ['jwt:k8s:gate*']\nmay = ['gateway']", "name each gateway instead of 'jwt:k8s:gate*'"),
+        ("[[allow]]\nwho = ['a']\nmay = ['gateway']\nlocks = ['a/']", "allow 1, may: a gateway can act as any client: allow it in a rule without `locks`"),
     ],
 )  # fmt: skip
 def test_access_file_errors_are_named(tmp_path: Path, text: str | None, problem: str) -> None:
@@ -255,6 +261,17 @@ def test_access_file_errors_are_named(tmp_path: Path, text: str | None, problem:
     assert problem in caught.value.problem
     assert str(file) in caught.value.problem
     assert "secret" not in caught.value.problem
+
+
+def test_gateway_right_is_shown_and_implies_no_other(tmp_path: Path) -> None:
+    """A single JWT principal can have it, such as a service account."""
+    file = written(tmp_path, FILE + '[[allow]]\nwho = ["edge", "jwt:k8s:edge"]\nmay = ["gateway"]')
+    access = read_access(str(file))
+
+    assert access.rights("edge") == access.rights("jwt:k8s:edge") == NOTHING._replace(gateway=True)
+    assert not any(access.rights(name).gateway for name in ("", "ops", "jwt:k8s:edge2"))
+    shown = CliRunner().invoke(access_show, [str(file)]).output
+    assert "\nedge\n  gateway (can act as any client)\n" in shown
 
 
 def test_a_new_file_is_used_and_a_bad_one_is_not(
