@@ -14,7 +14,6 @@ from typing import Any
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.gateways.http.server import HttpServer
-from raftlock.gateways.ports import ClientPort
 from raftlock.gateways.shards.inbound import Channel, InboundLinks
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.raft import Diverged, RolledBack
@@ -51,6 +50,7 @@ from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Samples
 from raftlock.transport.client_connection import GatewayConnection
 from raftlock.transport.connections import Connection
+from raftlock.transport.ports import ClientPort
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Member, Membership

@@ -43,6 +43,13 @@ ALLOWED = {
         "raftlock.gateways",
         "raftlock.version",
     },
+    "raftlock.testing": {
+        *CORES,
+        "raftlock.client",
+        "raftlock.replica",
+        "raftlock.server",
+        "raftlock.transport",
+    },
     "raftlock.admin": {
         "raftlock_wire",
         "raftlock.audit",
@@ -263,7 +270,12 @@ def test_only_the_command_line_imports_click() -> None:
 
 def test_the_local_client_knows_no_gateway() -> None:
     """It uses only the wire protocol and the node's ports, so that any gateway can share it."""
-    own = ("raftlock_wire", "raftlock.gateways.local", "raftlock.gateways.ports")
+    own = (
+        "raftlock_wire",
+        "raftlock.gateways.local",
+        "raftlock.gateways.ports",
+        "raftlock.transport.ports",
+    )
     files = [*files_of("raftlock/gateways/local"), ROOT / "raftlock/gateways/ports.py"]
 
     imported = {module for file in files for module in imports_of(file.read_text())}

@@ -20,7 +20,7 @@ from raftlock.gateways.local.errors import (
     renewal_refusal_of,
 )
 from raftlock.gateways.local.model import Caller
-from raftlock.gateways.ports import LocalNode
+from raftlock.transport.ports import LocalNode
 from raftlock_wire import quotas
 from raftlock_wire.answers import (
     Answer,

@@ -15,7 +15,7 @@ from raftlock.gateways.local.connection import (
 )
 from raftlock.gateways.local.errors import NotServed
 from raftlock.gateways.local.model import Caller
-from raftlock.gateways.ports import LocalNode
+from raftlock.transport.ports import LocalNode
 from raftlock_wire.answers import Answer, Goodbye
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status

@@ -4,7 +4,6 @@ import asyncio
 from itertools import islice
 from typing import Protocol
 
-from raftlock.gateways.ports import LocalNode
 from raftlock.gateways.shards import link
 from raftlock.gateways.shards.link import Batcher, Beat, Close, Data, Health, Named, Open
 from raftlock.replica import handshake
@@ -12,6 +11,7 @@ from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
+from raftlock.transport.ports import LocalNode
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import FRAME_SIZE_MAX, PEER_FRAME_SIZE_MAX
 

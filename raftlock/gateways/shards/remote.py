@@ -9,7 +9,6 @@ from typing import Protocol
 
 from raftlock.gateways.local.errors import NotServed
 from raftlock.gateways.local.model import Caller
-from raftlock.gateways.ports import ClientPort
 from raftlock.gateways.shards import link
 from raftlock.gateways.shards.connection import RoutedConnection
 from raftlock.gateways.shards.link import Batcher, Beat, Close, Data, Health, Named, Open
@@ -18,6 +17,7 @@ from raftlock.replica.replica import Replica
 from raftlock.transport.connections import Connection
 from raftlock.transport.dialer import Dialer
 from raftlock.transport.frames import why_too_large
+from raftlock.transport.ports import ClientPort
 from raftlock.transport.tls import HUNG_UP, why_of
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import PEER_FRAME_SIZE_MAX, PEER_SILENCE_MS

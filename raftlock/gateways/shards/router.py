@@ -10,8 +10,9 @@ from typing import Protocol
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.connection import LocalConnection
 from raftlock.gateways.local.model import Caller
-from raftlock.gateways.ports import LocalNode, Priority
+from raftlock.gateways.ports import Priority
 from raftlock.gateways.shards.remote import RemoteHost, RemoteShard
+from raftlock.transport.ports import LocalNode
 from raftlock_wire.limits import NONCE_SIZE
 from raftlock_wire.shards import shard_of, shard_of_prefix
 

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from itertools import islice, takewhile
 from typing import Protocol
 
-from raftlock.gateways.ports import ClientPort
 from raftlock.replica.access.authorization import Access, digest_of
 from raftlock.replica.access.principals import TokenVerdict
 from raftlock.replica.clients.decode import decode_frame
@@ -21,6 +20,7 @@ from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.server.identity.admitted import Admitted
 from raftlock.server.identity.key_ring import KeyRing
 from raftlock.server.identity.verifier import EXPIRED, KeyAwaited, Refusal, Verified, Verifier
+from raftlock.transport.ports import ClientPort
 from raftlock_wire import limits
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import is_jwt

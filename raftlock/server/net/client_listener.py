@@ -4,7 +4,6 @@ import asyncio
 from typing import Protocol
 
 from raftlock.gateways.etcd.order import Identity
-from raftlock.gateways.ports import LocalNode
 from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import Replica
 from raftlock.server.meter import Meter
@@ -12,6 +11,7 @@ from raftlock.server.runtime.rlimit import Descriptors
 from raftlock.transport.client_connection import ClientConnection, GatewayConnection
 from raftlock.transport.connections import Closer, Connection
 from raftlock.transport.frames import why_too_large
+from raftlock.transport.ports import LocalNode
 from raftlock_wire import limits
 from raftlock_wire.errors import FrameTooLarge
 
