@@ -69,10 +69,7 @@ def node_samples(node: MeteredNode) -> Samples:
     found["raftlock_tls_expiry_timestamp_seconds"] = {
         (name,): end_s for name, end_s in node.certificates.expiries_s.items()
     }
-    rings = node.tokens.verifier.rings.values()
-    found["raftlock_jwks_keys"] = {(ring.issuer.name,): len(ring) for ring in rings}
-    found["raftlock_jwks_failed"] = {(ring.issuer.name,): int(bool(ring.failure)) for ring in rings}
-    found["raftlock_jwts_accepted_total"] = {(how,): n for how, n in node.tokens.counts.items()}
+    found |= node.tokens.samples()
     found["raftlock_reload_failed"] = {
         (name,): int(failed) for name, failed in node.reloader.failed.items()
     }

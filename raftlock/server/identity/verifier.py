@@ -1,6 +1,5 @@
 """Decides whose a JWT is, or why it is refused. No message quotes any part of a token."""
 
-import hashlib
 import math
 import time
 from collections import OrderedDict
@@ -9,13 +8,14 @@ from typing import Any, NamedTuple
 
 import jwt
 
+from raftlock.replica.access.authorization import digest_of
 from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity.jwks import ALGORITHMS
 from raftlock.server.identity.key_ring import Key, KeyRing
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
 CACHED_MAX = 65_536
-"""Verified tokens that are remembered, at about 350 bytes each."""
+"""Verified tokens that are remembered, at about 400 bytes each."""
 REFUSED_MAX = 4_096
 """The same for refused tokens, which clients tend to send again and again. They evict no valid one."""
 CLOCK_SKEW_S = 30
@@ -52,6 +52,8 @@ class KeyAwaited(NamedTuple):
 
 
 EXPIRED = Refusal("token_expired", "the token has expired")
+NOT_REFRESHED = Refusal("token_not_refreshed", EXPIRED.why)
+REVOKED = Refusal("token_revoked", "the token's key or issuer has changed or is no longer trusted")
 _MALFORMED = Refusal(
     "token_malformed", "the credential is neither a known API key nor a well-formed JWT"
 )
@@ -67,15 +69,15 @@ _NO_EXPIRY = Refusal("token_claim", "the token has no valid expiry time (exp)")
 
 
 class Verifier:
-    """The issuers that a node trusts, and the tokens that it has verified lately."""
+    """The issuers that a node or gateway trusts, and the tokens that it has verified lately."""
 
     def __init__(self, *, clock: Callable[[], float], keys_loaded: Callable[[], None]) -> None:
         self._clock = clock
         self._keys_loaded = keys_loaded
         self.rings: dict[str, KeyRing] = {}
         """By the value of `iss`."""
-        self._cache: OrderedDict[bytes, Verified] = OrderedDict()
-        self._refused: OrderedDict[bytes, Refusal] = OrderedDict()
+        self._cache: OrderedDict[str, Verified] = OrderedDict()
+        self._refused: OrderedDict[str, Refusal] = OrderedDict()
         """What stays true until the issuers or their keys change."""
 
     def trust(self, issuers: Sequence[Issuer]) -> None:
@@ -98,14 +100,14 @@ class Verifier:
         self._refused.clear()
         self._keys_loaded()
 
-    def cached(self, token: str) -> Verified | Refusal | None:
-        """Return the result of an earlier verification, if that still holds."""
-        digest = _digest(token)
-        found = self._cache.pop(digest, None)
-        if found is None or not found.holds(time.time()):
-            return self._refused.get(digest)
-        self._cache[digest] = found
-        return found
+    def cached(self, digest: str) -> Verified | Refusal | None:
+        """Return the result of verifying the token with this hash, if that still holds."""
+        if (found := self._cache.get(digest)) is not None:
+            if found.holds(time.time()):
+                self._cache.move_to_end(digest)
+                return found
+            del self._cache[digest]
+        return self._refused.get(digest)
 
     def verify(self, token: str) -> Verified | Refusal | KeyAwaited:
         """Check a token's signature and claims."""
@@ -114,11 +116,11 @@ class Verifier:
         except jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError:
             verdict = _MALFORMED
         if isinstance(verdict, Verified):
-            self._cache[_digest(token)] = verdict
+            self._cache[digest_of(token)] = verdict
             if len(self._cache) > CACHED_MAX:
                 self._cache.popitem(last=False)
         elif isinstance(verdict, Refusal) and verdict not in (_EARLY, _UNKNOWN_KEY):
-            self._refused[_digest(token)] = verdict
+            self._refused[digest_of(token)] = verdict
             if len(self._refused) > REFUSED_MAX:
                 self._refused.popitem(last=False)
         return verdict
@@ -144,10 +146,6 @@ class Verifier:
         # This is the only sign that a key was replaced under the same ID, or without one.
         ring.ask_for(key_id)
         return KeyAwaited(ring) if ring.expects_keys else _SIGNATURE
-
-
-def _digest(token: str) -> bytes:
-    return hashlib.sha256(token.encode()).digest()
 
 
 def _checked(token: str, key: Key, issuer: Issuer) -> Verified | Refusal:

@@ -11,6 +11,7 @@ from raftlock.replica.access.authorization import Access, digest_of
 from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity import gate
 from raftlock.server.identity.key_ring import FILE_EVERY_S
+from raftlock.server.identity.tokens import HOLD_S
 from raftlock.server.identity.verifier import Verified
 from raftlock_wire.codec import pack
 from tests.issuer import AUDIENCE, ISSUER, Signer, jwks, replace
@@ -24,13 +25,13 @@ class Node:
     def __init__(self, path):
         self.replica, self.wake, self.passed, self.now_s = Mock(), Mock(), [], 0.0
         self.gate = gate.TokenGate(self, clock=lambda: self.now_s)
-        verify = self.gate.verifier.verify
+        verify = self.gate._tokens.verifier.verify
 
         def slow_verify(token):
             self.now_s += 0.001
             return verify(token)
 
-        self.gate.verifier.verify = slow_verify
+        self.gate._tokens.verifier.verify = slow_verify
         issuer = Issuer("api", ISSUER, (AUDIENCE,), "sub", str(path))
         self.gate.allow(Access({digest_of("key.with.dots"): "ops"}, [], issuers=[issuer]))
 
@@ -54,7 +55,7 @@ async def until(condition):
 async def node(tmp_path):
     (tmp_path / "jwks").write_text(jwks(SIGNER))
     node = Node(tmp_path / "jwks")
-    await until(lambda: node.gate.verifier.rings[ISSUER])
+    await until(lambda: node.gate._tokens.verifier.rings[ISSUER])
     yield node
     node.gate.stop()
 
@@ -75,7 +76,7 @@ async def test_bad_tokens_of_one_host_delay_neither_keys_nor_other_hosts(node):
     # The loop has had 200 iterations, and the flood only those that its share allows.
     assert (node.passed[4], len(node.passed) < 50) == (4, True)
 
-    node.now_s += gate.HOLD_S
+    node.now_s += HOLD_S
     await until(lambda: node.replica.close_client.called)
     assert {call.args[3] for call in node.replica.close_client.mock_calls} == {"token_backlog"}
     assert len(node.passed) + node.replica.close_client.call_count == 304
@@ -101,7 +102,7 @@ async def test_idle_connections_are_closed_in_bounded_steps_without_a_scan(
     node, tmp_path, monkeypatch, end, reason
 ):
     monkeypatch.setattr(gate, "CLOSED_AT_ONCE", 4)
-    other, ring = Signer("other"), node.gate.verifier.rings[ISSUER]
+    other, ring = Signer("other"), node.gate._tokens.verifier.rings[ISSUER]
     replace(tmp_path / "jwks", jwks(SIGNER, other))
     node.now_s += FILE_EVERY_S
     await until(lambda: len(ring) == 2)
@@ -119,7 +120,7 @@ async def test_idle_connections_are_closed_in_bounded_steps_without_a_scan(
         ring.keys_for("other")[0].trusted = False
     closed, steps = node.replica.close_client, []
     for _ in range(4):
-        node.gate._check()
+        node.gate._tokens._check()
         steps.append(closed.call_count)
 
     assert steps == [4, 8, 10, 10]
@@ -131,8 +132,8 @@ async def test_idle_connections_are_closed_in_bounded_steps_without_a_scan(
 async def test_without_keys_a_client_is_sent_to_another_node(tmp_path):
     node = Node(tmp_path / "missing")
     node.connect(1, SIGNER.token())
-    await until(lambda: node.gate.verifier.rings[ISSUER].failure and node.now_s)
-    node.now_s += gate.HOLD_S
+    await until(lambda: node.gate._tokens.verifier.rings[ISSUER].failure and node.now_s)
+    node.now_s += HOLD_S
     await until(lambda: node.replica.close_client.called)
     node.gate.stop()
 

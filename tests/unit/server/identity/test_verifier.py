@@ -11,6 +11,7 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
+from raftlock.replica.access.authorization import digest_of
 from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity import download, key_ring, verifier
 from raftlock.server.identity.jwks import JwksError, load_keys
@@ -34,6 +35,9 @@ class Trusting:
         self.verifier = Verifier(clock=lambda: self.now_s, keys_loaded=lambda: None)
         self.verifier.trust([trusted])
         self.verify = self.verifier.verify
+
+    def cached(self, token):
+        return self.verifier.cached(digest_of(token))
 
     @property
     def ring(self):
@@ -94,7 +98,7 @@ async def test_each_fault_has_its_reason(tmp_path):
         refusal = node.verify(token)
         assert (refusal.reason, words in refusal.why) == (f"token_{reason}", True), refusal
         assert refusal.reason in CLIENT_REASONS
-        assert node.verifier.cached(token) == (None if reason == "not_yet_valid" else refusal)
+        assert node.cached(token) == (None if reason == "not_yet_valid" else refusal)
 
 
 async def test_every_kind_of_public_key_is_accepted(tmp_path):
@@ -125,9 +129,9 @@ async def test_the_cache_is_bounded_and_ends_with_the_token(tmp_path, monkeypatc
     node, tokens = await trusting(tmp_path, ONE), [ONE.token(name) for name in "abc"]
     verified = [node.verify(token) for token in tokens]
 
-    assert [node.verifier.cached(token) for token in tokens] == [None, *verified[1:]]
+    assert [node.cached(token) for token in tokens] == [None, *verified[1:]]
     monkeypatch.setattr(time, "time", lambda: verified[2].expires_s)
-    assert node.verifier.cached(tokens[2]) is None
+    assert node.cached(tokens[2]) is None
 
 
 @pytest.mark.parametrize("key_id", ["main", None])
@@ -149,7 +153,7 @@ async def test_a_key_that_is_replaced_under_its_id_is_reloaded_at_a_limited_rate
             await node.after(0.1)
         assert len(server.requests) == 2
         await node.after(key_ring.URL_PAUSE_S)
-        assert (node.verifier.cached(early), node.verify(early).principal) == (None, "jwt:api:ann")
+        assert (node.cached(early), node.verify(early).principal) == (None, "jwt:api:ann")
         assert len(server.requests) == 3
 
 
@@ -189,11 +193,11 @@ async def test_rotation_an_outage_and_revocation():
 
         server.status = 500
         await node.after(key_ring.URL_EVERY_S)
-        assert ("500" in node.ring.failure, node.verifier.cached(old)) == (True, verified)
+        assert ("500" in node.ring.failure, node.cached(old)) == (True, verified)
 
         server.status, server.body = 200, jwks(TWO)
         await node.after(key_ring.RETRY_S)
-        assert (node.ring.failure, node.verifier.cached(old)) == ("", None)
+        assert (node.ring.failure, node.cached(old)) == ("", None)
         assert not verified.holds(time.time())
 
 
@@ -205,7 +209,7 @@ async def test_an_edited_issuer_verifies_again_with_the_keys_that_it_had(tmp_pat
 
     node.verifier.trust([issuer(tmp_path / "missing", name="new")])
     await node.after(0)
-    assert (node.verifier.cached(token), node.verify(token).principal) == (None, "jwt:new:ann")
+    assert (node.cached(token), node.verify(token).principal) == (None, "jwt:new:ann")
 
 
 def test_a_url_with_a_private_ca_and_a_bearer_token(tmp_path):
