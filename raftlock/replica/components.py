@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from raftlock.locks import LockTable, Placement
 from raftlock.raft import Raft, Role
@@ -12,6 +13,7 @@ from raftlock.replica.admission.checks import Checks
 from raftlock.replica.admission.enforcement import Enforcement
 from raftlock.replica.admission.forwarding import Forwarder
 from raftlock.replica.admission.identify import Identifications
+from raftlock.replica.admission.inbox import Inbox
 from raftlock.replica.admission.local import LocalRequests
 from raftlock.replica.admission.refusal_counts import RefusalCounts
 from raftlock.replica.apply.applier import Applier
@@ -270,7 +272,8 @@ class Components:
             effects=effects,
             counters=self.counters,
         )
-        self.quotas = Enforcement(scheduler, self.applier, self.clock)
+        inbox = Inbox()
+        self.quotas = Enforcement(scheduler, self.applier, self.clock, inbox.tenants)
         self.audit_queries = AuditQueries(
             scheduler,
             table=self._table,
@@ -315,12 +318,14 @@ class Components:
             leader=self._reachable_leader,
             clients=self.clients,
             routes=self.leadership.routes,
+            versions=self.versions,
             effects=effects,
             counters=self.counters,
         )
         self.admission = Admission(
             scheduler,
             view=self,
+            inbox=inbox,
             clients=self.clients,
             checks=checks,
             local=local,
@@ -358,6 +363,7 @@ class Components:
             applier=self.applier,
             handlers={
                 peer_messages.FORWARD: self.admission.forwarded,
+                peer_messages.FORWARD_LINK: partial(self.admission.forwarded, of_links=True),
                 peer_messages.FORWARD_RESULT: self.clients.results,
                 peer_messages.FORWARD_CLOSED: self.admission.closed_behind,
                 peer_messages.REFUSALS: self.refusals.reported,

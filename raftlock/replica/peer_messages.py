@@ -75,6 +75,8 @@ AUDIT_NEEDS = 24
 """[24, [node_id, ...]]: the members that may have audit records that the sender lacks"""
 AUDIT_NEEDS_SINCE = 11
 """Builds that support this state machine version understand AUDIT_NEEDS, and serve audit blocks."""
+FORWARD_LINK = 25
+"""The same as FORWARD, for the frames of gateways' links."""
 
 type Forwarded = tuple[int, tuple[Any, ...]]
 """(code, items) for FORWARD and higher codes. FORWARD_RESULT's items are (conn_id, messages)."""
@@ -123,6 +125,7 @@ _SHAPES: dict[int, Any] = {
     LOG_LOST: tuple[int, _N, _N, _N],
     AUDIT_NEEDS: tuple[int, Annotated[tuple[_N, ...], Meta(max_length=MEMBERS_MAX)]],
     FORWARD: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
+    FORWARD_LINK: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
     FORWARD_RESULT: tuple[int, Annotated[tuple[tuple[_N, bytes], ...], _MANY]],
     FORWARD_CLOSED: tuple[int, Annotated[tuple[_N, ...], _MANY]],
     REFUSALS: tuple[int, Annotated[tuple[tuple[_N, _Refusals], ...], _MANY]],
@@ -156,9 +159,9 @@ def encode(message: Message) -> bytes:
     return pack_own((_CODES[type(message)], *astuple(message)))
 
 
-def encode_forward(frames: list[tuple[int, str, str, bytes]]) -> bytes:
+def encode_forward(frames: list[tuple[int, str, str, bytes]], code: int = FORWARD) -> bytes:
     """Encode client frames that a follower forwards to the leader."""
-    return pack_own((FORWARD, frames))
+    return pack_own((code, frames))
 
 
 def encode_forward_result(results: list[tuple[int, bytes]]) -> bytes:

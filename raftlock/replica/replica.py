@@ -57,13 +57,16 @@ class Replica(Components):
         principal: str = "",
         *,
         gateway: bool = False,
+        may_link: bool = False,
         proxied: bool = False,
     ) -> None:
         """Register a new client connection. Connection ids are never reused.
 
-        Only a connection of the etcd `gateway` may send key requests.
+        That of a node's `gateway` is trusted to become a link, as is one that `may_link`.
         """
-        self.clients.opened(conn_id, address, principal, gateway=gateway, proxied=proxied)
+        self.clients.opened(
+            conn_id, address, principal, gateway=gateway, may_link=may_link, proxied=proxied
+        )
 
     def allow(self, access: Access) -> bool:
         """Apply a new access file, and close the connections whose key it no longer lists.

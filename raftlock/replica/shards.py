@@ -9,7 +9,15 @@ from typing import Any
 from raftlock.locks import LockTable, Placement
 from raftlock.locks.operations import OPERATIONS, Scope
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
-from raftlock_wire.requests import AcquireClaims, Attach, OpenSession, Renew, Request, Watch
+from raftlock_wire.requests import (
+    AcquireClaims,
+    Attach,
+    KeepAlive,
+    OpenSession,
+    Renew,
+    Request,
+    Watch,
+)
 from raftlock_wire.shards import UNCONFIRMED, ShardMap, ShardRoute, mixed_keys, shard_of
 
 NOT_JOINED = "shards"
@@ -22,13 +30,19 @@ def placement_of(table: LockTable, configured: Placement | None) -> Placement | 
 
 
 def refusal_by_placement(
-    request: Request, placement: Placement, table: LockTable, *, is_confirmed: bool
+    request: Request,
+    placement: Placement,
+    table: LockTable,
+    *,
+    is_confirmed: bool,
+    on_link: bool = False,
 ) -> Answer | None:
     """Return the answer to a request for what this shard does not serve."""
     serves = placement.serves
     if serves and is_confirmed:
         return _misplaced(request, placement)
-    if OPERATIONS[type(request)].scope is not Scope.NONE or (serves and _resumes(request, table)):
+    resumes = _resumes(request, table) or (on_link and type(request) is KeepAlive)
+    if OPERATIONS[type(request)].scope is not Scope.NONE or (serves and resumes):
         reason = UNCONFIRMED if serves else NOT_JOINED
         return Overloaded(id=request.id, retry_after_ms=JOIN_RETRY_MS, reason=reason)
     return None
@@ -39,6 +53,7 @@ def _resumes(request: Request, table: LockTable) -> bool:
 
     A replaced shard must not prolong one beyond its successor's wait. A session that cannot be
     attached gets no keep-alive, and its waiters hear of no handover. New sessions hold nothing.
+    A link need not attach its sessions, so its keep-alives are refused instead.
     """
     if isinstance(request, OpenSession):
         return request.nonce in table.sessions.by_nonce
@@ -66,12 +81,16 @@ def _misplaced(request: Any, placement: Placement) -> BadRequest | None:
     return BadRequest(id=request.id, final=False, field="resource", problem=problem)
 
 
-def client_map(placement: Placement, cluster_id: str, *, with_addresses: bool) -> ShardMap:
-    """Return the set as the answer to a hello states it."""
-    routes = [
-        ShardRoute(one.cluster_id, one.generation, one.client_addresses if with_addresses else ())
-        for one in placement.shards
-    ]
+def client_map(
+    placement: Placement, cluster_id: str, *, with_addresses: bool, of_peers: bool = False
+) -> ShardMap:
+    """Return the set as the answer to a hello states it. A node's gateway uses the peer ports."""
+    routes = []
+    for one in placement.shards:
+        addresses = one.peer_addresses if of_peers else one.client_addresses
+        routes.append(
+            ShardRoute(one.cluster_id, one.generation, addresses if with_addresses else ())
+        )
     unjoined = [
         ShardRoute(cluster_id if number == placement.shard else "", 0, ())
         for number in range(placement.count)

@@ -26,7 +26,8 @@ ALLOWED = {
     "raftlock.telemetry": {"raftlock_wire"},
     "raftlock.planning": {"raftlock_wire", "raftlock.locks", "raftlock.replica", "raftlock.server"},
     "raftlock.loadgen": {"raftlock_wire", "raftlock.client", "raftlock.planning"},
-    "raftlock.replica": CORES,
+    "raftlock.replica": {*CORES, "raftlock.upgrade"},
+    "raftlock.upgrade": {"raftlock_wire"},
     "raftlock.gateways": {
         "raftlock_wire",
         "raftlock.audit",
@@ -104,6 +105,7 @@ PURE = [
     "raftlock/audit/segments",
     "raftlock/telemetry",
     "raftlock/planning",
+    "raftlock/upgrade/forwarding.py",
 ]
 ADAPTERS = {
     "storage/disk_os.py",

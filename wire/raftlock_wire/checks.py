@@ -189,14 +189,17 @@ _MEMBER = {
     "incarnation": _text(1, limits.INCARNATION_SIZE_MAX),
 }
 
+_HELLO = {
+    "version_min": _integer(1, _VERSION_MAX),
+    "version_max": _version_max,
+    "cluster_id": _or_nil(_text(1, limits.CLUSTER_ID_SIZE_MAX)),
+    "auth": _or_nil(_auth),
+    "client_name": _text(0, 256),
+}
+
 FIELDS: dict[int, dict[str, Rule]] = {
-    Op.HELLO: {
-        "version_min": _integer(1, _VERSION_MAX),
-        "version_max": _version_max,
-        "cluster_id": _or_nil(_text(1, limits.CLUSTER_ID_SIZE_MAX)),
-        "auth": _or_nil(_auth),
-        "client_name": _text(0, 256),
-    },
+    Op.HELLO: _HELLO,
+    Op.LINK: {**_HELLO, "authenticates": _boolean},
     Op.OPEN_SESSION: {
         "nonce": _nonce,
         "ttl_ms": _integer(limits.SESSION_TTL_MS_MIN, limits.SESSION_TTL_MS_MAX),

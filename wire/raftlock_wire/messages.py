@@ -66,6 +66,11 @@ class Op(IntEnum):
     CONFIRM_SHARD = 61
     """Tell a shard whose nodes have all restarted that it has not been replaced (S4)."""
 
+    LINK = 63
+    """The hello of a gateway, whose requests then state their senders."""
+    REPORT_REFUSAL = 65
+    """A gateway has refused a caller's credential."""
+
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32
     EXPIRE_SESSION = 33

@@ -60,6 +60,11 @@ class Hello(Request, tag=int(Op.HELLO)):
     client_name: str
 
 
+class OpenLink(Hello, tag=int(Op.LINK)):
+    authenticates: bool
+    """Whether the gateway checks its callers' credentials against an access file."""
+
+
 class OpenSession(Request, tag=int(Op.OPEN_SESSION)):
     nonce: bytes
     ttl_ms: int
@@ -390,6 +395,13 @@ class KeyRequest(Request):
 
     def check(self) -> None:
         pass
+
+
+class ReportRefusal(KeyRequest, tag=int(Op.REPORT_REFUSAL)):
+    """Have the node count, log and audit that the sender's credential was refused."""
+
+    reason: Annotated[str, Meta(pattern=r"^[a-z_]{1,32}$")]
+    why: Annotated[str, Meta(max_length=limits.REASON_SIZE_MAX)]
 
 
 class WriteKeys(KeyRequest, tag=int(Op.WRITE_KEYS)):

@@ -30,6 +30,7 @@ from raftlock_wire import limits
 from raftlock_wire.answers import NoQuorum
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.link import unwrap
 from raftlock_wire.status import Status
 
 
@@ -57,6 +58,7 @@ class Admission:
         scheduler: Scheduler,
         *,
         view: NodeView,
+        inbox: Inbox,
         clients: Clients,
         checks: Checks,
         local: LocalRequests,
@@ -74,7 +76,7 @@ class Admission:
         self._refusals = refusals
         self._outbox = outbox
         self._effects = effects
-        self.inbox = Inbox()
+        self.inbox = inbox
         self.leaderless = PendingForLeader()
         self._releasing = False
         """Whether frames that waited for a leader are ready, and did not fit into this turn."""
@@ -104,11 +106,16 @@ class Admission:
         self._local.closed(conn_id)
 
     def forwarded(
-        self, peer: NodeId, frames: Sequence[tuple[int, str, str, bytes]], _now_us: int
+        self,
+        peer: NodeId,
+        frames: Sequence[tuple[int, str, str, bytes]],
+        _now_us: int,
+        *,
+        of_links: bool = False,
     ) -> None:
         """Queue the frames that a follower has forwarded since the previous turn (R7)."""
         for conn_id, principal, address, payload in frames:
-            origin = self._clients.behind(peer, conn_id, principal, address)
+            origin = self._clients.behind(peer, conn_id, principal, address, is_link=of_links)
             self.inbox.add(origin, payload, self._view.clock.previous_us)
         self._task.wake()
 
@@ -171,7 +178,7 @@ class Admission:
             inbox.release_held_back()
         overflow, inbox.overflow = inbox.overflow, []
         for origin, payload in overflow:
-            messages = self._decode(origin, payload)
+            _, messages = self._decode(origin, payload)
             origin.in_flight += len(messages)
             if messages:
                 self._refusals.refuse(origin, [overloaded(message.id) for message in messages])
@@ -201,7 +208,7 @@ class Admission:
 
     def _handle(self, origin: ClientConnection, payload: bytes) -> int:
         """Handle a frame, and return the work that it took."""
-        messages = self._decode(origin, payload)
+        payload, messages = self._decode(origin, payload)
         if not messages:
             return FRAME_WORK
         frame, checks = Frame(payload, messages), self._checks
@@ -223,20 +230,27 @@ class Admission:
                 self._dispatch(origin, frame)
         return work + frame.extra_work
 
-    def _decode(self, origin: ClientConnection, payload: bytes) -> Sequence[Message]:
-        """Return a frame's messages. If it is malformed, close the connection and return none."""
+    def _decode(self, origin: ClientConnection, payload: bytes) -> tuple[bytes, Sequence[Message]]:
+        """Return a frame without a link's senders, and its messages.
+
+        If it is malformed, close the connection and return none.
+        """
         # A follower forwards key requests only from its gateway.
         keys = origin.gateway or not origin.local
         try:
-            return decode_frame(payload, self._leadership.leases.locks.requests, keys=keys)
+            senders, payload = unwrap(payload) if origin.is_link else ((), payload)
+            messages = decode_frame(payload, self._leadership.leases.locks.requests, keys=keys)
+            if origin.is_link:
+                origin.stated(messages, senders)
         except BadFrame as error:
             if self._view.counters is not None:
                 self._view.counters.refusals["bad_frame"] += 1
             # A follower counts those of its own clients.
             if origin.local:
-                self._refusals.count(origin, int(Status.BAD_REQUEST), "bad_frame")
+                self._refusals.count(origin.sender, int(Status.BAD_REQUEST), "bad_frame")
             self.close(origin, "bad_frame", str(error))
-            return ()
+            return payload, ()
+        return payload, messages
 
     def _answer_locally(self, origin: ClientConnection, frame: Frame) -> None:
         """Take the requests that need no leader out of a frame, and answer them."""
@@ -282,7 +296,7 @@ class Admission:
         self._outbox.answers(origin, [answer])
         if not origin.greeted:
             reason, text = refused_hello(origin, answer)
-            self._refusals.count(origin, answer.status, reason)
+            self._refusals.count(origin.sender, answer.status, reason)
             self.close(origin, "hello", text, reason)
 
     def close(self, origin: ClientConnection, code: str, text: str, reason: str = "") -> None:

@@ -19,8 +19,9 @@ from raftlock.replica.clients.decode import Malformed
 from raftlock.replica.clients.frames import Frame, Refused, bad_request, overloaded
 from raftlock.replica.members.confirmation import Confirmation
 from raftlock.replica.shards import placement_of, refusal_by_placement
+from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire.keys import Compare, KeysRefused, Problem, Put, parts_of
-from raftlock_wire.requests import ForceRelease, ReadKeys, WriteKeys
+from raftlock_wire.requests import ForceRelease, KeepAlive, ReadKeys, WriteKeys
 
 OLD_VERSION = "version"
 """A member's build lacks the command, or the cluster has not yet seen that all have it."""
@@ -33,6 +34,7 @@ type Check = tuple[frozenset[type], Callable[[ClientConnection, Frame], Refused]
 _ALL: frozenset[type] = frozenset({*OPERATIONS, Malformed})
 _IN_SESSION = kinds_where(lambda op: op.in_session)
 _PLAIN = kinds_where(lambda op: op.plain)
+_OF_OPERATORS = (Permission.MEMBERS, Permission.SETTINGS, Permission.RECOVERY, Permission.BACKUP)
 _OTHER_NAMES = "the access file does not allow this client to force-release every name of this lock"
 
 
@@ -64,18 +66,23 @@ class Checks:
         self.of_client: Sequence[Check] = (
             *self.on_arrival,
             (_IN_SESSION, _check_attached),
+            (kinds_where(lambda op: op.permission in _OF_OPERATORS), _check_not_link),
             (_ALL, _check_rights),
             (kinds_where(lambda op: op.permission is Permission.FORCE), self._check_forcing),
             (kinds_where(lambda op: op.permission is Permission.KEYS), self._check_values),
             (kinds_where(lambda op: op.attaches), self._reserve_sessions),
         )
         """On the node that serves the connection, which alone knows its rights and sessions (R6)."""
-        self.before_forwarding: Sequence[Check] = ((_ALL, clients.forwarding),)
+        self.before_forwarding: Sequence[Check] = (
+            (kinds_where(lambda op: op.since >= LINKS_SINCE), self._check_version),
+            (_ALL, clients.forwarding),
+        )
         self.before_answer: Sequence[Check] = (
             (
                 kinds_where(
                     lambda op: op.scope is not Scope.NONE or op.attaches or op.route is Route.RENEW
-                ),
+                )
+                | {KeepAlive},
                 self._check_placement,
             ),
             (kinds_where(lambda op: op.route is Route.LOG and op.since > 1), self._check_version),
@@ -101,12 +108,13 @@ class Checks:
 
         A grant's names never change, so even a follower knows them once it has applied the token.
         """
-        rights, table = origin.rights, self._applier.table
+        table = self._applier.table
         refused: Refused = []
-        if rights is None or "" in rights.force:
-            return refused
         for request in frame.requests:
             if type(request) is not ForceRelease:
+                continue
+            sender = origin.sender_of(request.id)
+            if (rights := origin.rights_of(sender)) is None or "" in rights.force:
                 continue
             grant = table.grants.get(request.resource, request.token)
             if request.token > table.token:
@@ -116,7 +124,7 @@ class Checks:
                 and grant.token == request.token
                 and not all(claim.resource.startswith(rights.force) for claim in grant.claims)
             ):
-                answer = forbidden(request.id, _OTHER_NAMES, named=bool(origin.principal))
+                answer = forbidden(request.id, _OTHER_NAMES, named=bool(sender.principal))
                 refused.append((request, answer))
         return refused
 
@@ -138,14 +146,18 @@ class Checks:
     def _reserve_sessions(self, origin: ClientConnection, frame: Frame) -> Refused:
         return origin.reserve_sessions(frame.requests, self._applier.table)
 
-    def _check_placement(self, _origin: ClientConnection, frame: Frame) -> Refused:
+    def _check_placement(self, origin: ClientConnection, frame: Frame) -> Refused:
         table, confirmed = self._applier.table, self._confirmation.is_confirmed
         if (placement := placement_of(table, self._configured)) is None:
             return []
         return [
             (request, refusal)
             for request in frame.requests
-            if (refusal := refusal_by_placement(request, placement, table, is_confirmed=confirmed))
+            if (
+                refusal := refusal_by_placement(
+                    request, placement, table, is_confirmed=confirmed, on_link=origin.is_link
+                )
+            )
         ]
 
     def _check_version(self, _origin: ClientConnection, frame: Frame) -> Refused:
@@ -167,6 +179,9 @@ def _check_syntax(_origin: ClientConnection, frame: Frame) -> Refused:
 
 
 def _check_attached(origin: ClientConnection, frame: Frame) -> Refused:
+    if origin.is_link:
+        # A keyed waiter's session belongs to no gateway, and any may keep it alive.
+        return []
     problem = "{} is not attached on this connection"
     return [
         (request, bad_request(request.id, "session", problem.format(request.session)))
@@ -175,14 +190,27 @@ def _check_attached(origin: ClientConnection, frame: Frame) -> Refused:
     ]
 
 
+def _check_not_link(origin: ClientConnection, frame: Frame) -> Refused:
+    why = "a gateway may not administer the cluster, whoever it states"
+    return [
+        (request, forbidden(request.id, why, named=True))
+        for request in frame.requests
+        if origin.is_link and OPERATIONS[type(request)].permission in _OF_OPERATORS
+    ]
+
+
 def _check_rights(origin: ClientConnection, frame: Frame) -> Refused:
     """Refuse what the access file does not allow, and note which answers to conceal."""
-    rights, named = origin.rights, bool(origin.principal)
-    if rights is None or (frame.kinds <= _PLAIN and rights.locks_all):
-        return []
-    origin.concealed.update(ids_to_conceal(frame.requests, rights))
-    return [
-        (request, forbidden(request.id, why, named=named))
-        for request in frame.requests
-        if (why := denied(request, rights, origin.attached, named=named))
-    ]
+    refused: Refused = []
+    if origin.rights is None and origin.access is None:
+        return refused
+    is_plain = frame.kinds <= _PLAIN
+    for sender, requests in origin.by_sender(frame.requests):
+        rights, named = origin.rights_of(sender), bool(sender.principal)
+        if rights is None or (is_plain and rights.locks_all):
+            continue
+        origin.concealed.update(ids_to_conceal(requests, rights))
+        for request in requests:
+            if why := denied(request, rights, origin.attached, named=named):
+                refused.append((request, forbidden(request.id, why, named=named)))
+    return refused

@@ -4,7 +4,7 @@ The leader checks everything that reaches it, so a quota is one limit for the wh
 checks the rate of the requests that it answers itself.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from raftlock.locks import LockTable
@@ -17,6 +17,7 @@ from raftlock.replica.clients.key_writes import weigh
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.replica.tenants.allowance import Allowance, Demand
+from raftlock.replica.tenants.tenants import Tenant, Tenants
 from raftlock.replica.tenants.usage import Usage
 from raftlock_wire import requests as r
 from raftlock_wire.answers import Answer, QuotaExceeded, RateLimited
@@ -33,9 +34,12 @@ OVER_QUOTA_WORK = 8
 class Enforcement:
     """The quotas of one node."""
 
-    def __init__(self, scheduler: Scheduler, applier: Applier, clock: LeaseClock) -> None:
+    def __init__(
+        self, scheduler: Scheduler, applier: Applier, clock: LeaseClock, tenants: Tenants
+    ) -> None:
         self._applier = applier
         self._clock = clock
+        self._tenants = tenants
         self.rules: Quotas | None = None
         """None if the access file has none. Nothing is counted or checked then."""
         self._usage: Usage | None = None
@@ -77,35 +81,51 @@ class Enforcement:
         """Refuse what exceeds a quota, and give the frame the reservations of the rest."""
         if self.rules is None:
             return []
-        allowance, table = self._allowance(origin), self._applier.table
-        if allowance.quota is UNLIMITED:
-            return []
-        demand, now_us = _demand_of(frame.requests, allowance, table), self._clock.read_us or 0
-        if not (demand.counted or demand.opens or demand.ttl_ms):
-            return []
-        # Nearly every frame fits as a whole. If not, each request is decided by itself.
-        if self._reserve(allowance, origin.principal, demand, now_us) is None:
-            frame.reservations = [partial(allowance.release, demand)]
-            return []
         refused: Refused = []
         frame.reservations = releases = []
-        for request in frame.requests:
+        for sender, requests in origin.by_sender(frame.requests):
+            if not origin.is_link:
+                refused += self._admit(origin.tenant, sender.principal, requests, releases)
+            elif sender is not origin.sender:
+                tenant = self._tenants.of(sender.principal)
+                refused += self._admit(tenant, sender.principal, requests, releases)
+        frame.extra_work += OVER_QUOTA_WORK * len(refused)
+        return refused
+
+    def _admit(
+        self,
+        tenant: Tenant,
+        principal: str,
+        requests: Sequence[r.Request],
+        releases: list[Callable[[], None]],
+    ) -> Refused:
+        allowance, table = self._allowance(tenant, principal), self._applier.table
+        if allowance.quota is UNLIMITED:
+            return []
+        demand, now_us = _demand_of(requests, allowance, table), self._clock.read_us or 0
+        if not (demand.counted or demand.opens or demand.ttl_ms):
+            return []
+        # Nearly always they fit as a whole. If not, each request is decided by itself.
+        if self._reserve(allowance, principal, demand, now_us) is None:
+            releases.append(partial(allowance.release, demand))
+            return []
+        refused: Refused = []
+        for request in requests:
             demand = _demand_of((request,), allowance, table)
-            refusal = self._reserve(allowance, origin.principal, demand, now_us)
+            refusal = self._reserve(allowance, principal, demand, now_us)
             if refusal is None:
                 releases.append(partial(allowance.release, demand))
             elif not (allowance.has_reserved(request) or _is_decided(table, request)):
                 refused.append((request, refusal))
-        frame.extra_work += OVER_QUOTA_WORK * len(refused)
         return refused
 
-    def _allowance(self, origin: ClientConnection) -> Allowance:
-        quotas, allowance = self.rules, origin.tenant.allowance
+    def _allowance(self, tenant: Tenant, principal: str) -> Allowance:
+        quotas, allowance = self.rules, tenant.allowance
         assert quotas is not None
         if allowance is None:
-            allowance = origin.tenant.allowance = Allowance(quotas, quotas.of(origin.principal))
+            allowance = tenant.allowance = Allowance(quotas, quotas.of(principal))
         elif allowance.quotas is not quotas:
-            allowance.quotas, allowance.quota = quotas, quotas.of(origin.principal)
+            allowance.quotas, allowance.quota = quotas, quotas.of(principal)
         return allowance
 
     def _reserve(

@@ -12,10 +12,13 @@ from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.frames import Frame
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.routes import Routes
+from raftlock.replica.members.versions import MemberVersions
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.telemetry.counters import Counters
+from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.link import wrap
 
 FORGOTTEN_AT_ONCE = 4_000
 """Closed connections and their routes that one turn forgets. A lost follower closes all of its own."""
@@ -32,6 +35,7 @@ class Forwarder:
         leader: Callable[[], NodeId],
         clients: Clients,
         routes: Routes,
+        versions: MemberVersions,
         effects: Effects,
         counters: Counters | None,
     ) -> None:
@@ -40,9 +44,11 @@ class Forwarder:
         self.leader = leader
         self._clients = clients
         self._routes = routes
+        self._versions = versions
         self._effects = effects
         self._counters = counters
         self._frames: list[tuple[int, str, str, bytes]] = []
+        self._link_frames: list[tuple[int, str, str, bytes]] = []
         self._closed: deque[ClientConnection] = deque()
         """Closed connections, until their last frame is handled."""
         self._unreported: list[int] = []
@@ -53,7 +59,14 @@ class Forwarder:
         """Queue a frame of one of this node's clients."""
         if self._counters is not None:
             self._counters.forwarded += len(frame.requests)
-        self._frames.append((origin.number, origin.principal, origin.address, frame.payload))
+        if not origin.is_link:
+            self._frames.append((origin.number, *origin.sender, frame.payload))
+        elif self._versions.last_announced(self.leader()) < LINKS_SINCE:
+            self._frames += self._clients.aliases.frames(origin, origin.by_sender(frame.requests))
+            self._report(self._clients.aliases.retire())
+        else:
+            senders = [origin.senders.get(request.id) for request in frame.requests]
+            self._link_frames.append((origin.number, *origin.sender, wrap(senders, frame.payload)))
         self._task.wake()
 
     def closed(self, origin: ClientConnection | None) -> None:
@@ -74,6 +87,10 @@ class Forwarder:
             frame = peer_messages.encode_forward(self._frames)
             self._effects.peer_frames.append(PeerFrame(leader, frame))
             self._frames = []
+        if self._link_frames:
+            frame = peer_messages.encode_forward(self._link_frames, peer_messages.FORWARD_LINK)
+            self._effects.peer_frames.append(PeerFrame(leader, frame))
+            self._link_frames = []
         if self._closed:
             self._forget()
         if self._unreported and leader != NO_NODE:

@@ -26,12 +26,15 @@ from raftlock_wire.requests import (
     List,
     NodeStatus,
     ReadKeys,
+    ReportRefusal,
     Request,
     Watch,
     WatchAck,
 )
 
 type StatusReport = Mapping[str, int | str | bool]
+
+_UNCOUNTED = (Hello, ReportRefusal)
 
 
 def is_local(request: Request) -> bool:
@@ -88,9 +91,12 @@ class LocalRequests:
             self._applier.awaited(self._now_us)
         for request in requests:
             answer: Answer | None
-            if type(request) is Hello:
+            if isinstance(request, Hello):
                 answer = bad_request(request.id, "request", "HELLO was answered already")
                 self._refusals.refused(origin, [answer])
+            elif type(request) is ReportRefusal:
+                self._refusals.refused_at_gateway(origin.sender_of(request.id), request)
+                answer = Answer(id=request.id)
             elif type(request) is NodeStatus:
                 self._report = self._report or self._status()
                 answer = NamedValues(id=request.id, values=self._report)
@@ -114,7 +120,7 @@ class LocalRequests:
                 self._refusals.refused(origin, [answer])
             if answer is not None:
                 answers.append(answer)
-                if self._counters is not None and type(request) is not Hello:
+                if self._counters is not None and not isinstance(request, _UNCOUNTED):
                     self._counters.operation(request.code, answer.status)
         if answers:
             self._outbox.answers(origin, answers)

@@ -21,7 +21,9 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, BadRequest, Forbidden, Overloaded, QuotaExceeded
 from raftlock_wire.ids import NO_NODE, NodeId
-from raftlock_wire.requests import Refusals
+from raftlock_wire.link import Sender
+from raftlock_wire.requests import Refusals, ReportRefusal
+from raftlock_wire.status import Status
 
 EVERY_US = limits.REFUSALS_EVERY_MS * 1_000
 RETRY_US = 1_000_000
@@ -92,13 +94,20 @@ class RefusalCounts:
                     | Forbidden(why=reason)
                     | QuotaExceeded(quota=reason)
                 ):
-                    self.count(origin, answer.status, reason)
+                    self.count(origin.sender_of(answer.id), answer.status, reason)
 
-    def count(self, origin: ClientConnection, status: int, reason: str) -> None:
+    def refused_at_gateway(self, sender: Sender, report: ReportRefusal) -> None:
+        """Count and log a credential that a gateway has refused, as if this node had."""
+        self.count(sender, int(Status.UNAUTHENTICATED), report.reason)
+        self._effects.notice(
+            "client_refused", address=sender.address, reason=report.reason, why=report.why
+        )
+
+    def count(self, sender: Sender, status: int, reason: str) -> None:
         """Count one refusal. `reason` must come from a small set."""
-        host = origin.address.rpartition(":")[0] or origin.address
+        host = sender.address.rpartition(":")[0] or sender.address
         length_max = limits.REFUSAL_NAME_MAX
-        key = (status, reason[:length_max], origin.principal[:length_max], host[:length_max])
+        key = (status, reason[:length_max], sender.principal[:length_max], host[:length_max])
         counts = self._counts
         if not counts:
             self._task.wake()

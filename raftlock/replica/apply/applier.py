@@ -222,7 +222,7 @@ class Applier:
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposer.applied(entry.index)
             if batch is not None:
-                groups: Sequence[Group] = [group.content for group in batch.groups]
+                groups: Sequence[Group] = batch.contents
             elif entry.kind is EntryKind.BATCH:
                 groups = self.table.decode(entry.data)
             else:

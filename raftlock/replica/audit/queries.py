@@ -39,8 +39,8 @@ class AuditQueries:
         self._effects = effects
         self._counters = counters
         self._queue: deque[tuple[ClientConnection, AuditRead]] = deque()
-        self._waiting: dict[ClientConnection, int] = {}
-        """The number of queued requests per connection."""
+        self._waiting: dict[tuple[ClientConnection, str], int] = {}
+        """The number of queued requests per connection and principal."""
         self._in_flight: tuple[ClientConnection, AuditRead] | None = None
         self._read: RecordsRead | None = None
         self.records = 0
@@ -54,10 +54,11 @@ class AuditQueries:
 
     def ask(self, origin: ClientConnection, request: AuditRead) -> Answer | None:
         """Queue a request. Return an OVERLOADED answer if the queue is full."""
-        own = self._waiting.get(origin, 0)
+        asker = origin, origin.sender_of(request.id).principal
+        own = self._waiting.get(asker, 0)
         if len(self._queue) >= AUDIT_READS_MAX or own >= AUDIT_READS_PER_CONNECTION_MAX:
             return overloaded(request.id)
-        self._waiting[origin] = own + 1
+        self._waiting[asker] = own + 1
         self._queue.append((origin, request))
         self._task.wake()
         return None
@@ -77,14 +78,17 @@ class AuditQueries:
             self.scanned += read.scanned
             if self._counters is not None:
                 self._counters.operation(request.code, read.status)
-            self._outbox.page(origin, read.encoded)
+            self._outbox.page(origin, request.id, read.encoded)
         while self._queue and self._in_flight is None:
             origin, request = self._queue.popleft()
-            self._waiting[origin] -= 1
-            if not self._waiting[origin]:
-                del self._waiting[origin]
+            sender = origin.sender_of(request.id)
+            asker = origin, sender.principal
+            self._waiting[asker] -= 1
+            if not self._waiting[asker]:
+                del self._waiting[asker]
             if origin.conn_id in self._clients.local:
                 self._in_flight = (origin, request)
-                cycles = origin.limited_rights is None
+                rights = origin.rights_of(sender)
+                cycles = rights is None or rights.reads_all
                 job = RecordsJob(request, self._table().applied_index, cycles)
                 self._effects.record_jobs.append(job)

@@ -1,18 +1,22 @@
 """The state of one client connection."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import groupby
 
 from raftlock.locks import LockTable
 from raftlock.locks.operations import OPERATIONS
-from raftlock.replica.access.authorization import Rights
+from raftlock.replica.access.authorization import Access, Rights
 from raftlock.replica.access.principals import TokenVerdict
+from raftlock.replica.clients.decode import Message
 from raftlock.replica.clients.frames import Refused
 from raftlock.replica.tenants.tenants import Tenant
 from raftlock_wire import limits
 from raftlock_wire.answers import QuotaExceeded
 from raftlock_wire.codec import pack
+from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import CLIENT_WAITING_SIZE_MAX, REQUESTS_PER_CONNECTION_MAX
+from raftlock_wire.link import Sender, Senders
 from raftlock_wire.requests import Request
 
 
@@ -24,6 +28,7 @@ class ClientConnection:
 
     __slots__ = (
         "_checked_index",
+        "access",
         "address",
         "attached",
         "client_name",
@@ -33,9 +38,11 @@ class ClientConnection:
         "gateway",
         "greeted",
         "in_flight",
+        "is_link",
         "key",
         "leases_in_flight",
         "local",
+        "may_link",
         "node",
         "number",
         "opening",
@@ -43,6 +50,8 @@ class ClientConnection:
         "principal",
         "proxied",
         "rights",
+        "sender",
+        "senders",
         "tenant",
         "token",
         "waiting_size",
@@ -71,7 +80,15 @@ class ClientConnection:
         """The ids of requests about locks that it may not read. They are kept until all requests
         are answered, so that reusing an id for another request cannot clear it."""
         self.gateway = False
-        """Whether it comes from this node's etcd gateway, and so may send key requests."""
+        """Whether it comes from a gateway, and so may send key requests."""
+        self.may_link = False
+        """Whether it needs no rule of the access file to become a link."""
+        self.is_link = False
+        """Whether its requests state their senders."""
+        self.senders: dict[int, Sender | None] = {}
+        """Of a link: the sender of each unanswered request, by its id."""
+        self.access: Access | None = None
+        """Of a link: the rules for its senders. None as for `rights`."""
         self.proxied = False
         """Whether a trusted proxy stated its address."""
         self.client_name = ""
@@ -93,6 +110,7 @@ class ClientConnection:
     def name(self, principal: str) -> None:
         """Set the principal."""
         self.principal = principal
+        self.sender = Sender(principal, self.address)
         self.envelope = pack(principal) + pack(self.address)
         """The first two elements of this connection's groups in a batch."""
         self.join(Tenant())
@@ -102,6 +120,37 @@ class ClientConnection:
         self.tenant.size -= self.waiting_size
         tenant.size += self.waiting_size
         self.tenant = tenant
+
+    def stated(self, messages: Sequence[Message], senders: Senders) -> None:
+        """Record the senders of a link's frame. Raise BadFrame unless each request has its own."""
+        count = len(self.senders) + len(messages)
+        self.senders.update(zip([message.id for message in messages], senders, strict=False))
+        if len(senders) != len(messages) or len(self.senders) != count:
+            raise BadFrame("each request of a link needs a sender, and an id that is not in use")
+
+    def answered(self, request_ids: Iterable[int]) -> None:
+        """Forget these requests of a link, which is never without others."""
+        for request_id in request_ids:
+            self.senders.pop(request_id, None)
+            self.concealed.discard(request_id)
+
+    def sender_of(self, request_id: int) -> Sender:
+        """Return whose an unanswered request is."""
+        return self.senders.get(request_id) or self.sender
+
+    def by_sender[R: Request](self, requests: Sequence[R]) -> Sequence[tuple[Sender, Sequence[R]]]:
+        """Return unanswered requests in order, as runs that have one sender each."""
+        if not self.is_link:
+            return ((self.sender, requests),)
+        senders, own = self.senders, self.sender
+        runs = groupby(requests, lambda request: senders.get(request.id) or own)
+        return [(sender, list(run)) for sender, run in runs]
+
+    def rights_of(self, sender: Sender) -> Rights | None:
+        """Return what a sender may do, or None as for `rights`. A link may keep its own sessions."""
+        if self.access is None or sender is self.sender:
+            return self.rights
+        return self.access.rights(sender.principal)
 
     def reserve_sessions(self, requests: Iterable[Request], table: LockTable) -> Refused:
         """Record the requests that will attach a session, and refuse those beyond the limit."""

@@ -15,6 +15,7 @@ from raftlock.replica.clients.relay import Array, relay
 from raftlock.replica.effects import Effects
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.replica.shards import client_map
+from raftlock.upgrade.forwarding import Aliases
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,
@@ -31,7 +32,7 @@ from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Membership
 from raftlock_wire.messages import TOKEN_EXPIRES_IN
 from raftlock_wire.own import pack_own
-from raftlock_wire.requests import Hello
+from raftlock_wire.requests import Hello, OpenLink
 from raftlock_wire.status import Status
 
 RENUMBERED_FROM = 1 << 52
@@ -40,6 +41,7 @@ TOLD_AT_ONCE = 100
 """Connections that are sent ROUTES_LOST in one turn. Writing to all of them at once would stall a
 node with many clients just when it is needed for an election."""
 UNKNOWN_KEY = "the API key is not in the access file"
+NO_GATEWAY = """a gateway needs a credential, and a rule in the nodes' access file with may = ["gateway"] for it"""
 
 
 class Clients:
@@ -67,6 +69,7 @@ class Clients:
         """Connections whose requests are forwarded under a number other than their id."""
         self._last_number = 0
         """The last such number, or 0 before the first connection."""
+        self.aliases: Aliases[ClientConnection] = Aliases(self._new_number)
         self.untold: list[ClientConnection] = []
         """Local connections that are yet to be sent ROUTES_LOST, the next one last."""
         self.access: Access | None = None
@@ -81,6 +84,7 @@ class Clients:
         principal: str,
         *,
         gateway: bool = False,
+        may_link: bool = False,
         proxied: bool = False,
     ) -> None:
         """Register a new connection."""
@@ -91,6 +95,7 @@ class Clients:
             node=NO_NODE, conn_id=conn_id, principal=principal, address=address
         )
         origin.gateway = gateway
+        origin.may_link = gateway or may_link
         origin.proxied = proxied
 
     def pause(self, origin: ClientConnection) -> None:
@@ -115,13 +120,16 @@ class Clients:
             self._renumbered.pop(origin.number, None)
         return origin
 
-    def behind(self, node: NodeId, conn_id: int, principal: str, address: str) -> ClientConnection:
+    def behind(
+        self, node: NodeId, conn_id: int, principal: str, address: str, *, is_link: bool = False
+    ) -> ClientConnection:
         """Return a connection that a follower serves. Only members can vouch for one (R7)."""
         origin = self.remote.get((node, conn_id))
         if origin is None:
             origin = ClientConnection(
                 node=node, conn_id=conn_id, principal=principal, address=address
             )
+            origin.is_link = is_link
             self.remote[node, conn_id] = origin
         return origin
 
@@ -170,11 +178,17 @@ class Clients:
             status = int(Status.UNAUTHENTICATED)
             why = UNKNOWN_KEY if origin.token is None else origin.token.why
             return Forbidden(id=request.id, status=status, final=False, why=why)
+        is_member = origin.gateway and type(request) is OpenLink
+        if type(request) is OpenLink:
+            if why := self._why_no_link(origin, request):
+                return Forbidden(id=request.id, final=False, why=why)
+            origin.gateway = origin.is_link = True
+            origin.access, origin.rights = self.access, None
         origin.greeted = True
         origin.client_name = request.client_name
         # A client behind a proxy would leave it for the leader's address, which it may not be able to reach.
         members = () if origin.proxied else membership.members
-        nodes = [(m.node_id, m.client_address) for m in members]
+        nodes = [(m.node_id, m.peer_address if is_member else m.client_address) for m in members]
         bounds = {
             "frame_size_max": limits.FRAME_SIZE_MAX,
             "frame_messages_max": limits.FRAME_MESSAGES_MAX,
@@ -193,8 +207,17 @@ class Clients:
         )
         if placement is None:
             return welcome
-        shards = client_map(placement, self._cluster_id, with_addresses=not origin.proxied)
+        shards = client_map(
+            placement, self._cluster_id, with_addresses=not origin.proxied, of_peers=is_member
+        )
         return ShardWelcome(**asdict(welcome), shards=shards)
+
+    def _why_no_link(self, origin: ClientConnection, request: OpenLink) -> str:
+        if not (origin.may_link or (origin.rights and origin.rights.gateway)):
+            return NO_GATEWAY
+        if self.access is not None and not request.authenticates:
+            return "this cluster has an access file, so its gateways need one too"
+        return ""
 
     def allow(self, access: Access) -> list[ClientConnection]:
         """Apply an access file, and return the connections whose key it no longer lists."""
@@ -209,7 +232,12 @@ class Clients:
                 name = ""
             if name not in rights:
                 rights[name] = access.rights(name)
-            origin.rights = rights[name]
+            if not origin.is_link:
+                origin.rights = rights[name]
+            elif origin.may_link or rights[name].gateway:
+                origin.access = access
+            elif name:
+                revoked.append(origin)
         return revoked
 
     # Forwarding (R7)
@@ -246,7 +274,9 @@ class Clients:
         """Relay the leader's answers and events to the connections with these numbers."""
         for number, messages in results:
             origin = self._renumbered.get(number) or self.local.get(number)
-            if origin is not None and origin.number == number:
+            if origin is None or origin.number != number:
+                origin = self.aliases.links.get(number)
+            if origin is not None:
                 relay(self._outbox, origin, messages)
                 if not origin.outstanding:
                     self._forwarding.pop(origin.conn_id, None)
@@ -265,13 +295,13 @@ class Clients:
         self._forwarding.clear()
         self.untold = list(reversed(self.local.values()))
         self._telling.wake()
-        return retired
+        return retired + self.aliases.retire(keep=0)
 
     def _tell_routes_lost(self, _now_us: int) -> None:
         """Send ROUTES_LOST to the next connections. It only hastens their keep-alives, so it may be late."""
         for _ in range(min(TOLD_AT_ONCE, len(self.untold))):
             origin = self.untold.pop()
-            if origin.attached and origin.conn_id in self.local:
+            if (origin.attached or origin.is_link) and origin.conn_id in self.local:
                 self._outbox.event(origin, RoutesLost())
         if self.untold:
             self._telling.wake()
@@ -283,9 +313,12 @@ class Clients:
         wrong request, and the client would hold one lock with the token of another.
         """
         self._renumbered.pop(origin.number, None)
-        self._last_number += 1
-        origin.number = self._last_number
+        origin.number = self._new_number()
         self._renumbered[origin.number] = origin
+
+    def _new_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
 
 
 def _authenticate(origin: ClientConnection, key: str | None, access: Access) -> bool:
@@ -306,7 +339,9 @@ def _authenticate(origin: ClientConnection, key: str | None, access: Access) -> 
 
 def refused_hello(origin: ClientConnection, answer: Answer) -> tuple[str, str]:
     """Return why a hello was refused: the reason that is counted, and the text of the goodbye."""
-    if isinstance(answer, Forbidden):
+    if isinstance(answer, Forbidden) and answer.status == Status.FORBIDDEN:
+        reason, text = "link", answer.why
+    elif isinstance(answer, Forbidden):
         reason, text = origin.token.reason if origin.token else "access_key", answer.why
     elif isinstance(answer, UnsupportedVersion):
         low, high = answer.version_min, answer.version_max

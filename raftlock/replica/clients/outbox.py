@@ -45,21 +45,27 @@ class Outbox:
             self.screened_answers(origin, answers)
         else:
             origin.in_flight -= len(answers)
+            if origin.is_link:
+                origin.answered([answer.id for answer in answers])
             self._messages[origin] += answers
             self._task.wake()
 
-    def screened_answers(self, origin: ClientConnection, answers: Sequence[object]) -> None:
+    def screened_answers(self, origin: ClientConnection, answers: Sequence[Any]) -> None:
         """Add answers that have passed through `screen`, or have no need to."""
         origin.in_flight -= len(answers)
-        if origin.concealed and not origin.in_flight:
+        if origin.is_link:
+            origin.answered(map(_id_of, answers))
+        elif origin.concealed and not origin.in_flight:
             origin.concealed.clear()
         self._messages[origin] += answers
         self._task.wake()
 
-    def page(self, origin: ClientConnection, encoded: bytes) -> None:
+    def page(self, origin: ClientConnection, request_id: int, encoded: bytes) -> None:
         """Add an encoded array of one large answer, which must have nothing to conceal."""
         origin.in_flight -= 1
-        if not origin.in_flight:
+        if origin.is_link:
+            origin.answered((request_id,))
+        elif not origin.in_flight:
             origin.concealed.clear()
         self._pages.append((origin, encoded))
         self._task.wake()
@@ -108,13 +114,17 @@ class Outbox:
         if len(pack_own(messages)) <= room:
             return
         for at, message in enumerate(messages):
-            # Those that a follower relays are plain arrays. An event has the id 0.
-            request_id = message[0] if type(message) is tuple else message.id
-            size = len(pack_own(message))
+            request_id, size = _id_of(message), len(pack_own(message))
             if request_id and size > max(room, SMALL_ANSWER_SIZE):
                 messages[at] = Unknown(id=request_id)
             else:
                 room -= size
+
+
+def _id_of(message: Any) -> int:
+    """Return an answer's id, or 0 for an event. Those that a follower relays are plain arrays."""
+    request_id: int = message[0] if type(message) is tuple else message.id
+    return request_id
 
 
 def screen(origin: ClientConnection, answer: Answer) -> Answer:

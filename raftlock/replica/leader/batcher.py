@@ -44,13 +44,13 @@ Each can add one step to it, so together they must stay below one."""
 
 
 class Group(Struct):
-    """Requests of one sender that are logged together."""
+    """Requests of one connection that are logged together."""
 
     origin: ClientConnection | None
     """None for the leader's own commands."""
     requests: Sequence[Request]
-    content: tuple[Any, ...]
-    """The form that apply takes: (principal, address, *requests)."""
+    contents: Sequence[tuple[Any, ...]]
+    """The form that apply takes: (principal, address, *requests) for each sender in turn."""
     encoded: bytes
     sheddable: int
     hooks: tuple[Any, ...]
@@ -81,6 +81,8 @@ class Batch(Struct):
     groups: tuple[Group, ...]
     heavy: int
     """How many of its commands are from heavy connections."""
+    contents: Sequence[tuple[Any, ...]]
+    """What `data` decodes to."""
 
 
 class Batcher:
@@ -141,11 +143,15 @@ class Batcher:
         hooks: tuple[Any, ...] = (),
         reservations: Sequence[Callable[[], None]] = (),
     ) -> None:
-        """Add a client's requests. `body` is their encoding, which is logged unchanged."""
-        encoded = array_header(2 + len(requests)) + origin.envelope + body
-        content = (origin.principal, origin.address, *requests)
+        """Add a client's requests. `body` is their encoding, which only a link's need anew."""
+        if origin.is_link:
+            contents = [(*sender, *run) for sender, run in origin.by_sender(requests)]
+            encoded = pack_own(contents)[len(array_header(len(contents))) :]
+        else:
+            contents = [(*origin.sender, *requests)]
+            encoded = array_header(2 + len(requests)) + origin.envelope + body
         group = Group(
-            origin, requests, content, encoded, sheddable, hooks, reservations, hidden_names
+            origin, requests, contents, encoded, sheddable, hooks, reservations, hidden_names
         )
         tenant = origin.tenant
         tenant.logged += len(requests)
@@ -219,8 +225,9 @@ class Batcher:
             counts = _counts_of(groups, renewals, affects)
             if counts:
                 groups[: bool(own)] = [_own_group([RenewalCounts(0, counts), *own], [None, *hooks])]
-        data = array_header(len(groups)) + b"".join([group.encoded for group in groups])
-        return Batch(data, tuple(groups), heavy)
+        contents = [content for group in groups for content in group.contents]
+        data = array_header(len(contents)) + b"".join([group.encoded for group in groups])
+        return Batch(data, tuple(groups), heavy, contents)
 
     def applied(self, batch: Batch) -> None:
         """Record that an entry is applied, which makes room for heavy connections."""
@@ -281,7 +288,7 @@ def _own_group(requests: list[Request], hooks: list[Any]) -> Group:
     # msgspec always writes the optional last field of a MemberChange, which the log leaves out.
     has_optional = MemberChange in map(type, requests)
     wire = ("", "", *[request.fields() for request in requests]) if has_optional else content
-    return Group(None, requests, content, pack_own(wire), 0, tuple(hooks))
+    return Group(None, requests, [content], pack_own(wire), 0, tuple(hooks))
 
 
 def _counts_of(
@@ -294,7 +301,10 @@ def _counts_of(
             if (
                 isinstance(command, LeaseRequest)
                 and command.token in renewals
-                and (group.origin is None or affects(group.origin.principal, command))
+                and (
+                    group.origin is None
+                    or affects(group.origin.sender_of(command.id).principal, command)
+                )
             ):
                 tokens[command.token] = None
     return [(token, renewals.pop(token)) for token in tokens]

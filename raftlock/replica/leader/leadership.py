@@ -7,6 +7,7 @@ begins and ends.
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from raftlock.locks import Applied, LockTable, queries
@@ -197,7 +198,7 @@ class Leadership:
         for request in frame.logged:
             if OPERATIONS[type(request)].holds_renewals:
                 assert isinstance(request, LeaseRequest)
-                if can_affect_lease(table, origin.principal, request):
+                if can_affect_lease(table, origin.sender_of(request.id).principal, request):
                     self.leases.command_begins(request.token, receipt_us)
                     holds.append((request.token, receipt_us))
         return tuple(holds)
@@ -274,9 +275,10 @@ class Leadership:
 
     def _answer(self, table: LockTable, read: Read, now_us: int) -> Answer:
         request = read.request
+        principal = read.origin.sender_of(request.id).principal
         match request:
             case KeepAlive() | Attach():
-                answer = session_answer(table, request, read.origin.principal)
+                answer = session_answer(table, request, principal)
                 if type(answer) is Forbidden:
                     self._forbidden(read.origin, answer)
                 elif type(answer) is SessionOpened:
@@ -295,9 +297,9 @@ class Leadership:
                 return self._key_reads.keys(table, request)
             case ReadLease():
                 left_ms = partial(self.leases.shown_ms, table, "", now_us=now_us)
-                return self._key_reads.lease(table, request, read.origin.principal, left_ms)
+                return self._key_reads.lease(table, request, principal, left_ms)
             case ListLeases():
-                return self._key_reads.leases(table, request, read.origin.principal)
+                return self._key_reads.leases(table, request, principal)
             case GetSettings():
                 values = settings_of(table, audit_full=self._audit_full)
                 return NamedValues(id=request.id, values=values)
@@ -328,7 +330,7 @@ class Leadership:
         if encoded is None:
             self._outbox.answers(renewal.origin, [renewal.result()])
         else:
-            self._outbox.page(renewal.origin, encoded)
+            self._outbox.page(renewal.origin, renewal.request.id, encoded)
 
     # Answering after apply
 
@@ -361,12 +363,15 @@ class Leadership:
         acquires = requests = 0
         # Only the leader's own group can have results that are not answers.
         results: Sequence[Any] = applied.answers
-        for group, answers, compact in zip(batch.groups, results, applied.compact, strict=True):
+        end = 0
+        for group in batch.groups:
+            start, end = end, end + len(group.contents)
+            answers = results[start] if end == start + 1 else [*chain(*results[start:end])]
             if group.origin is None:
                 if keys := self.due.applied(table, group, answers, applied.ended, now_us):
                     self._unblock(table, keys)
                 continue
-            if compact is None:
+            if None in applied.compact[start:end]:
                 self._group_applied(table, group.origin, group, answers)
             else:
                 # Successful acquires and releases need no follow-up, and are counted in bulk.

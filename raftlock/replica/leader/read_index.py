@@ -24,10 +24,11 @@ _UNANSWERED = LeaseAnswer(status=int(Status.UNKNOWN))
 class Renewal:
     """A renew request, whose leases are answered one by one."""
 
-    __slots__ = ("items", "missing", "origin", "request")
+    __slots__ = ("items", "missing", "origin", "principal", "request")
 
     def __init__(self, origin: ClientConnection, request: Renew) -> None:
         self.origin = origin
+        self.principal = origin.sender_of(request.id).principal
         self.request = request
         self.items = [_UNANSWERED] * request.lease_count
         self.missing = len(self.items)

@@ -160,7 +160,7 @@ class Renewals:
         if group is None or group.request is None:
             return False
         tokens, terms = group.request.tokens, group.request.terms
-        is_theirs = terms[0].principal == renewal.origin.principal
+        is_theirs = terms[0].principal == renewal.principal
         if not is_theirs or self.leases.in_flight_among(group.members.keys()):
             return False
         self.leases.renew_group(group, terms[0].ttl_ms, receipt_us)
@@ -171,7 +171,7 @@ class Renewals:
         self, table: LockTable, renewal: Renewal, tokens: list[int]
     ) -> dict[int, dict[int, OwnLease]]:
         """Return the leases of a request that may join a group, by TTL and position."""
-        asked, principal = renewal.request.leases, renewal.origin.principal
+        asked, principal = renewal.request.leases, renewal.principal
         known, waiting = self.leases.locks.known(tokens), self.leases.in_flight_among(tokens)
         # Reading a grant is a cache miss and a decoding, so only leases outside groups are read.
         new = [pair for pair, one in zip(asked, known, strict=True) if one is None]
@@ -351,7 +351,7 @@ class Renewals:
 
 def _is_foreign(grant: Grant | None, item: RenewItem) -> bool:
     """Return whether a renewal names the current grant of another principal (R8)."""
-    principal = item.renewal.origin.principal
+    principal = item.renewal.principal
     return grant is not None and grant.token == item.token and grant.principal != principal
 
 

@@ -66,7 +66,9 @@ class Tenants:
         for _ in range(min(SWEPT_AT_ONCE, len(self._unswept))):
             principal = self._unswept.pop()
             tenant = self._active[principal]
-            if not (tenant.is_recent or tenant.size or tenant.requests):
+            # What a link's sender has in progress shows only in its reservations.
+            reserves = tenant.allowance and (tenant.allowance.locks or tenant.allowance.sessions)
+            if not (tenant.is_recent or tenant.size or tenant.requests or reserves):
                 del self._active[principal]
             tenant.is_recent = False
         if len(self._active) == 1:

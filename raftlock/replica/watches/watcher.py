@@ -19,11 +19,13 @@ class Watcher:
         "request",
         "reset",
         "scanned",
+        "sender",
         "unacknowledged",
     )
 
     def __init__(self, origin: ClientConnection, request: Watch, opened_us: int) -> None:
         self.origin = origin
+        self.sender = origin.sender_of(request.id)
         self.request = request
         self.opened_us = opened_us
         self.cursor = UNSYNCED

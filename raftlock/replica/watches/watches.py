@@ -107,7 +107,11 @@ class Watches:
         if request.watch in own:
             return bad_request(request.id, "watch", f"{request.watch} is open on this connection")
         for quota, count, most in (
-            ("watches_per_connection", len(own), limits.WATCHES_PER_CONNECTION_MAX),
+            (
+                "watches_per_connection",
+                0 if origin.is_link else len(own),
+                limits.WATCHES_PER_CONNECTION_MAX,
+            ),
             ("watches", len(self.watchers), self.watches_max),
         ):
             if count >= most:
@@ -207,7 +211,8 @@ class Watches:
     def _serve(self, watcher: Watcher, now_us: int, *, is_due: bool) -> int:
         """Send a watcher its next event, if it has changes or one is due. Return the work."""
         origin = watcher.origin
-        if origin.rights is not None and not may_watch(watcher.request, origin.rights):
+        rights = origin.rights_of(watcher.sender)
+        if rights is not None and not may_watch(watcher.request, rights):
             self._end(watcher, WatchEnd.FORBIDDEN)
             return EVENT_WORK
         share = limits.WATCH_UNACKNOWLEDGED_SIZE_MAX // len(self._by_connection[origin.conn_id])

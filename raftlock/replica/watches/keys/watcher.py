@@ -6,6 +6,7 @@ from typing import NamedTuple
 from raftlock.locks.keys.space import KeySpace
 from raftlock_wire import limits
 from raftlock_wire.keys import NO_END, KeyEvent
+from raftlock_wire.link import Sender
 from raftlock_wire.requests import WatchKeys
 
 SLICE_EVENTS = 1_024
@@ -39,10 +40,12 @@ class Compacted(Exception):
 class KeyWatcher:
     """A watch of the keys from `request.key` up to, but not including, `end`."""
 
-    __slots__ = ("_searched", "conn_id", "end", "is_flushed", "request", "skip", "start")
+    __slots__ = ("_searched", "conn_id", "end", "is_flushed", "request", "sender", "skip", "start")
 
     def __init__(self, conn_id: int, request: WatchKeys, start: int) -> None:
         self.conn_id = conn_id
+        self.sender: Sender | None = None
+        """Whose it is, if a link has stated that."""
         self.request = request
         end = request.range_end or request.key + b"\0"
         self.end = _AFTER_ALL_KEYS if request.range_end == NO_END else end

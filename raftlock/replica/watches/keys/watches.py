@@ -115,7 +115,11 @@ class KeyWatches:
         if request.watch in own:
             return bad_request(request.id, "watch", f"{request.watch} is open on this connection")
         for quota, count, most in (
-            ("key_watches_per_connection", len(own), limits.KEY_WATCHES_PER_CONNECTION_MAX),
+            (
+                "key_watches_per_connection",
+                0 if origin.is_link else len(own),
+                limits.KEY_WATCHES_PER_CONNECTION_MAX,
+            ),
             ("key_watches", self.count, limits.KEY_WATCHES_MAX),
         ):
             if count >= most:
@@ -132,6 +136,7 @@ class KeyWatches:
                 self._applier.observers.append(self)
             self.count += 1
             watcher = KeyWatcher(conn_id, request, request.start_revision or revision + 1)
+            watcher.sender = origin.senders.get(request.id)
             self._subscribers[conn_id].watchers[request.watch] = watcher
             self._make_ready(watcher)
         return KeysAnswer(id=request.id, revision=revision)
@@ -236,7 +241,8 @@ class KeyWatches:
 
     def _serve(self, origin: ClientConnection, watcher: KeyWatcher) -> int:
         """Search a slice of the ring for a watch, and send what it finds. Return the work."""
-        if origin.rights is not None and not may_use_keys(watcher.request, origin.rights):
+        rights = origin.rights_of(watcher.sender or origin.sender)
+        if rights is not None and not may_use_keys(watcher.request, rights):
             self._end(watcher, KeyWatchEnd.FORBIDDEN)
             return EVENT_WORK
         space = self._applier.table.keys

@@ -123,7 +123,7 @@ def test_refusals_are_grouped_by_host_without_port() -> None:
     for conn, address in ((1, "10.0.0.1:4000"), (2, "10.0.0.1:4001"), (3, "[::1]:9")):
         nodes.replicas[1].client_opened(conn, address)
         origin = nodes.replicas[1].clients.local[conn]
-        nodes.replicas[1].refusals.count(origin, OVERLOADED, "queue")
+        nodes.replicas[1].refusals.count(origin.sender, OVERLOADED, "queue")
     nodes.run(INTERVAL_MS + 100)
 
     [(_, _, items)] = logged(nodes)
@@ -142,7 +142,7 @@ def test_largest_counts_are_listed_and_the_rest_grouped_as_other(hosts: int) -> 
     for number in range(hosts):
         replica.client_opened(number, f"10.0.0.{number}:1")
         for _ in range(4 if number == 30 else 1):
-            replica.refusals.count(replica.clients.local[number], OVERLOADED, "queue")
+            replica.refusals.count(replica.clients.local[number].sender, OVERLOADED, "queue")
     nodes.run(INTERVAL_MS + 100)
 
     [(_, _, items)] = logged(nodes)

@@ -73,7 +73,7 @@ def test_decoded_entry_equals_the_leaders_in_memory_batch(
 
     batch = batcher.take()
 
-    assert [tuple(g) for g in LockTable().decode(batch.data)] == [g.content for g in batch.groups]
+    assert [tuple(g) for g in LockTable().decode(batch.data)] == batch.contents
     assert [g.hooks for g in batch.groups if g.origin is None] == (
         [tuple(f"hook {n}" for n in range(own))] if own else []
     )
