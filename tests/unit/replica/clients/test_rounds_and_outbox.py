@@ -192,7 +192,7 @@ def test_a_page_goes_in_a_frame_of_its_own() -> None:
     of = origin(3)
     of.in_flight = 1
 
-    outbox.page(of, pack([(5, 0, True, ["row"])]))
+    outbox.page(of, 5, pack([(5, 0, True, ["row"])]))
     outbox.flush()
 
     assert [(c, unpack(f)) for c, f in effects.client_frames] == [(3, (9, (5, 0, True, ("row",))))]
