@@ -569,6 +569,13 @@ def _shards(r: Recorder) -> None:
     r.ask("replace a shard that has changed", Op.REPLACE_SHARD, 1, old, f"{4:032x}", "too late")
 
 
+def _links(r: Recorder) -> None:
+    request = (Op.LINK, 1, 1, 1, None, None, CLIENT_NAME, False)
+    for name, may_link in (("link", True), ("link of a client that is no gateway", False)):
+        frames = r.served.send(r.served.connect(may_link=may_link), pack([request]))
+        r.found.append(Recorded(name, request, frames[0]))
+
+
 _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _connection: Recorder,
     _sessions: Recorder,
@@ -592,6 +599,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _backup: lambda: Recorder(version=9),
     _transfer: Recorder,
     _tokens: Recorder,
+    _links: Recorder,
     _quotas: Recorder,
     _shards: lambda: Recorder(version=10, shard=0),
     _short_wait: lambda: Recorder(version=11),

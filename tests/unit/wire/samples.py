@@ -186,6 +186,28 @@ def bad_frames() -> list[Bad]:
     ]
 
 
+def bad_link_frames() -> dict[str, bytes]:
+    """Return the payloads that end a link, by what is wrong with them."""
+    ann, status = ("ann", "192.0.2.8:50001"), USUAL[Op.NODE_STATUS]
+    one = (status,)
+    found = {
+        "an ordinary frame": one,
+        "a third element": ((ann,), one, None),
+        "nil in place of the senders": (None, one),
+        "no request": ((), ()),
+        "too few senders": ((ann,), (status, USUAL[Op.MEMBERS])),
+        "too many senders": ((ann, None), one),
+        "one id twice": ((ann, None), (status, status)),
+        "a sender that is a text": (("ann",), one),
+        "a sender without an address": ((("ann",),), one),
+        "a sender of three elements": (((*ann, ""),), one),
+        "a principal that is bin": (((b"ann", ""),), one),
+        "a principal that is too long": ((("x" * (limits.PRINCIPAL_SIZE_MAX + 1), ""),), one),
+        "an address that is too long": ((("ann", "x" * (limits.ADDRESS_SIZE_MAX + 1)),), one),
+    }
+    return {name: pack(value) for name, value in found.items()}
+
+
 def _array(field: Field, count: int) -> Message:
     """Return an array for a field, with so many elements."""
     if field.name == "claims":
@@ -290,8 +312,8 @@ def _bad_requests(document: Document) -> list[Bad]:
         ("a resource of 257 two-byte characters", (10, 1, "ä" * 257, 1), "resource"),
     ]
     for code, request in document.requests.items():
-        if code == Op.HELLO:
-            continue  # its refusals end the connection, and are among the answers
+        if code in (Op.HELLO, Op.LINK):
+            continue  # their refusals end the connection, and are among the answers
         for position, field in enumerate(request.fields, 2):
             if field.name != _WHAT:
                 found += [

@@ -171,12 +171,12 @@ class Served:
 
     # connections
 
-    def connect(self, node: int = 1, *, principal: str = "") -> int:
+    def connect(self, node: int = 1, *, principal: str = "", may_link: bool = False) -> int:
         """Open a connection, without a hello. Return its id. The principal is the name in its certificate."""
         conn_id = len(self._home) + 1
         self._home[conn_id] = node
         self.frames[conn_id] = []
-        self.replicas[node].client_opened(conn_id, ADDRESS, principal)
+        self.replicas[node].client_opened(conn_id, ADDRESS, principal, may_link=may_link)
         return conn_id
 
     def send(self, conn_id: int, payload: bytes) -> list[bytes]:

@@ -125,12 +125,12 @@ def test_a_field_takes_what_its_range_says_and_nothing_else(
 ) -> None:
     """Values at the edges of a range are taken; those beside them, and other types, are refused by name."""
     base = USUAL[op]
-    if (op, field.name) == (Op.HELLO, "version_max"):
+    if field.name == "version_max":
         base = with_field(base, 2, 1)
     if op is Op.WATCH:
         base = with_field(with_field(base, 3, True), 4, "order:")
     good = [with_field(base, position, value) for value in inside(field)]
-    if (op, field.name) == (Op.HELLO, "version_min"):
+    if field.name == "version_min":
         good = [with_field(request, 3, 65_535) for request in good]
     if (op, field.name) == (Op.LIST, "by"):
         good = [with_field(r, 3, 5 if r[2] == ListBy.SESSION else "") for r in good]

@@ -22,6 +22,7 @@ from raftlock_wire.messages import Op
 
 GOOD: dict[Op, tuple[Any, ...]] = {
     Op.HELLO: (1, 1, 1, 1, None, None, "test"),
+    Op.LINK: (63, 1, 1, 1, None, None, "test", True),
     Op.OPEN_SESSION: (2, 1, b"n" * 16, 10_000),
     Op.ATTACH: (3, 1, 5, b"n" * 16),
     Op.KEEP_ALIVE: (4, 1, 5),
@@ -61,6 +62,7 @@ BAD = [
     (Op.HELLO, 4, "", "cluster_id"),
     (Op.HELLO, 5, 3, "auth"),
     (Op.HELLO, 6, "x" * 257, "client_name"),
+    (Op.LINK, 7, None, "authenticates"),
     (Op.OPEN_SESSION, 2, b"short", "nonce"),
     (Op.OPEN_SESSION, 3, 999, "ttl_ms"),
     (Op.OPEN_SESSION, 3, 300_001, "ttl_ms"),

@@ -9,6 +9,7 @@ from raftlock_wire.checks import check_request
 from raftlock_wire.codec import array_body_offset, pack, split_array, unpack
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import FRAME_SIZE_MAX
+from raftlock_wire.link import unwrap, wrap
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.wire import document as doc
@@ -121,7 +122,7 @@ def _value(read: Piece) -> Any:
     return read.value
 
 
-@pytest.mark.parametrize("vector", _all("requests", "answers", "events", "session"))
+@pytest.mark.parametrize("vector", _all("requests", "answers", "events", "session", "link"))
 def test_another_decoder_reads_the_same(vector: Vector) -> None:
     """A reader that was written from the document alone finds what the vector says, and no byte more."""
     read, end = piece(_payload(vector))
@@ -129,12 +130,23 @@ def test_another_decoder_reads_the_same(vector: Vector) -> None:
     assert (_value(read), end) == (from_json(vector["payload"]), len(_payload(vector)))
 
 
-@pytest.mark.parametrize("vector", _all("answers", "events", "session"))
+@pytest.mark.parametrize("vector", _all("answers", "events", "session", "link"))
 def test_server_frames_are_decoded(vector: Vector) -> None:
     """The codec reads what a server sent, and would send it in the same bytes."""
     said = from_json(vector["payload"])
 
     assert (unpack(_payload(vector)), pack(said)) == (said, _payload(vector))
+
+
+def test_link_frames_are_wrapped_and_unwrapped_as_the_vectors_say() -> None:
+    """The gateway's encoder produces the recorded bytes."""
+    _hello, *sent = [v for v in vectors.load("link") if v["direction"] == ">"]
+
+    for vector in (vector for vector in sent if "goodbye" not in vector):
+        senders, requests = from_json(vector["payload"])
+        assert wrap(senders, pack(requests)) == _payload(vector)
+        assert unwrap(_payload(vector)) == (list(senders), pack(requests))
+    assert {vector.get("goodbye") for vector in sent} == {None, "bad_frame"}
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 4_096])

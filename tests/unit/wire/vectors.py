@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.messages import Op
+from raftlock_wire.messages import Event, Op
 from raftlock_wire.shards import placement_key, shard_of
 from tests.unit.wire import document as doc
 from tests.unit.wire import samples
@@ -119,6 +119,50 @@ def session() -> list[Vector]:
     ]
 
 
+def link() -> list[Vector]:
+    """Record a gateway's link, and then the frames that end one."""
+    served = Served(version=11)
+    served.until_served()
+    connection = served.connect(principal="gateway", may_link=True)
+    found: list[Vector] = []
+
+    def send(title: str, *said: Any) -> list[Any]:
+        found.append(_vector(title, pack(said), direction=">", payload=said))
+        frames = served.send(connection, pack(said))
+        found.extend(
+            _vector(f"reply {n} to: {title}", data, direction="<", payload=unpack(data))
+            for n, data in enumerate(frames, 1)
+        )
+        return messages(frames)
+
+    ann, bob = ("ann", "192.0.2.8:50001"), ("jwt:api:bob", "[2001:db8::9]:50002")
+    send("the hello, an ordinary frame", samples.USUAL[Op.LINK])
+    ((*_, session, _, _),) = send(
+        "the gateway opens its session", [None], [(Op.OPEN_SESSION, 2, bytes(range(16)), 10_000)]
+    )
+    answers = send(
+        "two callers acquire one lock, and the gateway keeps its session alive",
+        [ann, bob, None],
+        [
+            (Op.ACQUIRE, 3, session, 0, 1, "order:1", "me", 10_000, 0, None),
+            (Op.ACQUIRE, 4, session, 1, 1, "order:1", "you", 10_000, 5_000, None),
+            (Op.KEEP_ALIVE, 5, session),
+        ],
+    )
+    grant = ("order:1", next(answer[4] for answer in answers if answer[0] == 3))
+    send("a caller releases the lock of another", [bob], [(Op.RELEASE, 6, *grant)])
+    send("the holder releases, and an event tells the waiter", [ann], [(Op.RELEASE, 7, *grant)])
+    report = (Op.REPORT_REFUSAL, 8, "access_key", "the API key is not in the access file")
+    send("the gateway reports a refused credential", [("", "192.0.2.9:50003")], [report])
+    for name, payload in samples.bad_link_frames().items():
+        connection = served.connect(may_link=True)
+        served.ask(connection, *samples.USUAL[Op.LINK])
+        ((_, event, code, _),) = messages(served.send(connection, payload))
+        assert (event, connection in served.closed) == (Event.GOODBYE, True)
+        found.append(_vector(name, payload, direction=">", payload=unpack(payload), goodbye=code))
+    return found
+
+
 FRAME_FILES = {
     "requests": requests,
     "encodings": encodings,
@@ -126,6 +170,7 @@ FRAME_FILES = {
     "answers": answers,
     "events": events,
     "session": session,
+    "link": link,
 }
 FILES = {**FRAME_FILES, "placement": placement}
 

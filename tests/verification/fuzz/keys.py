@@ -65,6 +65,7 @@ _REQUESTS: tuple[r.Request, ...] = (
     r.FlushKeyWatch(12, 1),
     r.CancelKeyWatch(13, 1),
     r.AckKeyEvents(14),
+    r.ReportRefusal(15, "access_key", "the API key is not in the access file"),
 )
 check(
     set(map(type, _REQUESTS))

@@ -84,6 +84,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (31, 31, ""),
     (60, 60, 1, "c" * 32, "d" * 32, "its disks are lost"),
     (61, 61, "the power is back"),
+    (63, 63, 1, 1, None, "key", "gateway", True),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(

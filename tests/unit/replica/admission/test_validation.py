@@ -6,18 +6,21 @@ compare what it answers with that definition.
 """
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgpack
 import pytest
 
+from raftlock.locks.operations import OPERATIONS
+from raftlock.replica.admission.local import is_local
 from raftlock.replica.jobs.queries import RecordsRunner
 from raftlock_wire import limits
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.requests import from_fields
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import Message, Nodes
 from tests.unit.wire import document, samples
@@ -158,9 +161,27 @@ class Client:
 
         nodes.until(all_answered)
         expected = [answer for request in requests if (answer := refusal(request))]
+        if self.node != nodes.leader():
+            expected += self._repeated_ids(requests)
         assert self.conn not in nodes.closed, payload[:200]
         assert sorted(filter(is_from_validation, received)) == sorted(expected), payload[:200]
         assert sorted(answer[0] for answer in received) == sorted(map(id_of, requests))
+
+    def _repeated_ids(self, requests: Sequence[Any]) -> list[Message]:
+        """Return a follower's refusals of the requests that it would forward under an id in use."""
+        valid = [from_fields(request) for request in requests if not refusal(request)]
+        ids = [
+            request.id
+            for request in valid
+            if not is_local(request)
+            and not (OPERATIONS[type(request)].in_session and request.session != self.session)
+        ]
+        problem = "{} is the id of an unanswered request: give each request its own"
+        return [
+            (request_id, Status.BAD_REQUEST, False, "request_id", problem.format(request_id))
+            for at, request_id in enumerate(ids)
+            if request_id in ids[:at]
+        ]
 
     def _received(self) -> list[Message]:
         """Return the answers and goodbyes since the last call. Other events are of no interest."""
@@ -197,7 +218,6 @@ def is_from_validation(answer: Message) -> bool:
         return False
     stateful = (
         "is not attached",
-        "already the id of another request",
         "HELLO was answered",
         "is open on this connection",
     )
@@ -268,6 +288,15 @@ def test_the_frames_of_the_wire_vectors_are_judged_as_defined(on_follower: bool)
             client.check(encode(requests))
     for bad in samples.bad_frames():
         client.check(bad.payload)
+
+
+@EITHER_ROLE
+def test_a_repeated_id_is_refused_only_where_it_would_be_forwarded(on_follower: bool) -> None:
+    """A malformed, a local and an unattached request do not use up their id."""
+    client = Client(on_follower=on_follower)
+    unforwarded = [(Op.RELEASE, 7), (Op.NODE_STATUS, 7), (Op.KEEP_ALIVE, 7, client.session + 1)]
+
+    client.check(pack([*unforwarded, *[(Op.RELEASE, 7, "r", 1)] * 3]))
 
 
 def test_a_frame_may_have_as_many_requests_as_the_limit_and_no_more() -> None:

@@ -140,13 +140,15 @@ test("placement: each name has its key, and its shard for each count", () => {
   assert.deepEqual(found, vectors);
 });
 
-test("session: the session in bytes, frame by frame", () => {
-  for (const vector of load("session")) {
-    if (vector.direction === ">")
-      assert.equal(encodeFrames(vector.payload).toString("hex"), vector.hex);
-    else assert.deepEqual(decode(payloadOf(vector)), vector.payload);
-  }
-});
+for (const name of ["session", "link"]) {
+  test(`${name}: the conversation in bytes, frame by frame`, () => {
+    for (const vector of load(name)) {
+      if (vector.direction === ">")
+        assert.equal(encodeFrames(vector.payload).toString("hex"), vector.hex);
+      else assert.deepEqual(decode(payloadOf(vector)), vector.payload);
+    }
+  });
+}
 
 test("metadata with the key __proto__ is metadata like any other", () => {
   const metadata = decode(Buffer.from([0x81, 0xa9, ...Buffer.from("__proto__"), 0xa1, 0x78]));

@@ -43,6 +43,7 @@ export const Op = Object.freeze({
   BACKUP: 31,
   REPLACE_SHARD: 60,
   CONFIRM_SHARD: 61,
+  LINK: 63,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -147,6 +148,10 @@ const ANY_ANSWER = {
   [Status.FORBIDDEN]: ["why"],
 };
 
+const GREETED = {
+  [OK]: ["version", "cluster_id", "node_id", "nodes", "bounds", "shards"],
+  [UNSUPPORTED_VERSION]: ["version_min", "version_max"],
+};
 const QUOTA = { [QUOTA_EXCEEDED]: ["quota", "quota_max"] };
 const NOT_THE_HOLDER = { [NOT_HELD]: ["holder_token", "forcing"] };
 const ACQUIRED = {
@@ -181,10 +186,8 @@ export const OPTIONAL_FIELDS = new Set([
  * @type {Record<number, Record<number, string[]>>}
  */
 const ANSWERS = {
-  [Op.HELLO]: {
-    [OK]: ["version", "cluster_id", "node_id", "nodes", "bounds", "shards"],
-    [UNSUPPORTED_VERSION]: ["version_min", "version_max"],
-  },
+  [Op.HELLO]: GREETED,
+  [Op.LINK]: GREETED,
   [Op.OPEN_SESSION]: { [OK]: ["session", "ttl_ms", "count"], ...QUOTA },
   [Op.ATTACH]: {
     [OK]: ["session", "ttl_ms", "count"],

@@ -187,16 +187,20 @@ const PAGE = [
   ["stale", bool],
 ];
 
+/** @type {[string, Check][]} */
+const HELLO = [
+  ["version_min", int(1, Limits.VERSION_MAX)],
+  ["version_max", int(1, Limits.VERSION_MAX)],
+  ["cluster_id", orNil(text(1, Limits.CLUSTER_ID_SIZE_MAX))],
+  // A key that was read from a file is bytes until it is decoded, and a key all the same.
+  ["auth", orNil(text(1, Limits.AUTH_SIZE_MAX, () => "the key"))],
+  ["client_name", text(0, 256)],
+];
+
 /** Elements from 2 on, in order. @type {Record<number, [string, Check][]>} */
 const TABLES = {
-  [Op.HELLO]: [
-    ["version_min", int(1, Limits.VERSION_MAX)],
-    ["version_max", int(1, Limits.VERSION_MAX)],
-    ["cluster_id", orNil(text(1, Limits.CLUSTER_ID_SIZE_MAX))],
-    // A key that was read from a file is bytes until it is decoded, and a key all the same.
-    ["auth", orNil(text(1, Limits.AUTH_SIZE_MAX, () => "the key"))],
-    ["client_name", text(0, 256)],
-  ],
+  [Op.HELLO]: HELLO,
+  [Op.LINK]: [...HELLO, ["authenticates", bool]],
   [Op.OPEN_SESSION]: [
     ["nonce", nonce],
     ["ttl_ms", int(Limits.SESSION_TTL_MS_MIN, Limits.SESSION_TTL_MS_MAX, " milliseconds")],
@@ -335,7 +339,7 @@ export function checkRequest(request, typed = {}) {
       typed.what ?? "what",
     );
   if (op === Op.WATCH && !fields[1]) resource(fields[2], "name");
-  if (op === Op.HELLO && fields[1] < fields[0]) {
+  if ((op === Op.HELLO || op === Op.LINK) && fields[1] < fields[0]) {
     throw new BadRequest("version_max", `${fields[1]} is below version_min ${fields[0]}`);
   }
 }
