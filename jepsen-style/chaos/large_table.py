@@ -18,12 +18,12 @@ from typing import Any
 from chaos.checks import Check
 from raftlock.client import AsyncClient, RaftlockError
 from raftlock.client.net.connection import Connection, fetch_status
-from raftlock.client.values import lock_info
 from raftlock.transport.dialer import Dialer
+from raftlock_wire.answers import LockPage
 from raftlock_wire.codec import unpack
 from raftlock_wire.limits import LIST_PAGE_MAX, TTL_MS_MAX
 from raftlock_wire.messages import ListBy, Op
-from raftlock_wire.status import Status
+from raftlock_wire.reading import read_answer
 
 NAME = "large table"
 LOCKS = 40_000
@@ -130,14 +130,13 @@ async def own_table(endpoint: str) -> dict[str, int]:
         cursor = ""
         while True:
             connection.send([(Op.LIST, 2, ListBy.PREFIX, PREFIX, cursor, LIST_PAGE_MAX, True)])
-            answer = await _next_answer(frames)
-            if answer[1] != Status.OK:
+            answer = read_answer(Op.LIST, await _next_answer(frames))
+            if not isinstance(answer, LockPage):
                 # Its index of names is made when the first list asks for it.
                 await asyncio.sleep(PAUSE_S)
                 continue
-            infos, cursor = answer[4:]
-            tokens |= {info.resource: info.token for info in map(lock_info, infos)}
-            if not cursor:
+            tokens |= {info.resource: info.token for info in answer.locks}
+            if not (cursor := answer.cursor):
                 return tokens
 
 

@@ -23,7 +23,7 @@ from raftlock.client.errors import (
     ClientClosed,
     LockLost,
     OutcomeUnknown,
-    refusal,
+    refusal_of,
 )
 from raftlock.client.locking.acquiring import Acquiring
 from raftlock.client.locking.blocks import Holding
@@ -37,6 +37,7 @@ from raftlock.client.net.router import Channel, Router
 from raftlock.client.owners import default_owner
 from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock_wire import limits
+from raftlock_wire.answers import Answer, LeaseTerms
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -303,7 +304,7 @@ class AsyncClient(Acquiring):
         if lock.let_go():
             await self._release(lock.handle)
 
-    async def _release(self, handle: Handle) -> tuple[Any, ...]:
+    async def _release(self, handle: Handle) -> Answer:
         self._nesting.leave(handle)
         self._check_process()
         call = PendingCall()
@@ -342,12 +343,16 @@ class AsyncClient(Acquiring):
             )
             # HELD means that the revision changed, through a concurrent renewal or an earlier
             # attempt of this change.
-            if answer[1] != Status.HELD or answer[4] == ttl_ms:
+            if (
+                not isinstance(answer, LeaseTerms)
+                or answer.status == Status.OK
+                or answer.ttl_ms == ttl_ms
+            ):
                 break
-        if answer[1] == Status.NOT_HELD:
+        if answer.status == Status.NOT_HELD:
             raise _not_held(lock)
-        if answer[1] not in (Status.OK, Status.HELD):
-            raise refusal(Status(answer[1]), tuple(answer[3:]))
+        if answer.status not in (Status.OK, Status.HELD):
+            raise refusal_of(answer)
 
     async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
         """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
@@ -360,10 +365,10 @@ class AsyncClient(Acquiring):
                 lock.handle, pairs, client_now_us(), until_us, done
             ),
         )
-        if answer[1] in (Status.NOT_HELD, Status.ENDING):
-            raise _not_held(lock, ending=answer[1] == Status.ENDING)
-        if answer[1] not in (Status.OK, Status.HELD):
-            raise refusal(Status(answer[1]), tuple(answer[3:]))
+        if answer.status in (Status.NOT_HELD, Status.ENDING):
+            raise _not_held(lock, ending=answer.status == Status.ENDING)
+        if answer.status not in (Status.OK, Status.HELD):
+            raise refusal_of(answer)
 
     async def release_token(self, resource: str, token: int) -> bool:
         """Release a lock by its token, from any process. Return whether the token held the lock.
@@ -382,9 +387,9 @@ class AsyncClient(Acquiring):
                     resource, token, client_now_us(), until_us, done
                 ),
             )
-        if answer[1] in (Status.OK, Status.NOT_HELD):
-            return bool(answer[1] == Status.OK)
-        raise refusal(Status(answer[1]), tuple(answer[3:]))
+        if answer.status in (Status.OK, Status.NOT_HELD):
+            return answer.status == Status.OK
+        raise refusal_of(answer)
 
     def _held_under(self, resource: str, token: int) -> Handle | None:
         self._check_process()

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from raftlock.client.async_client import AsyncClient
 from raftlock.client.errors import ChangeRefused, Unavailable
 from raftlock.client.values import Shards
+from raftlock_wire.answers import BackupPage
 from raftlock_wire.messages import Op
 
 ATTEMPTS_MAX = 5
@@ -75,13 +76,8 @@ async def _read_pages(client: AsyncClient, on_progress: OnProgress) -> Contents:
     keys: list[tuple[Any, ...]] = []
     cursor = ""
     while True:
-        values, settings, page, done, total, cursor = await _page(client, cursor)
-        keys += page
-        on_progress(done, total)
-        if not cursor:
-            return Contents(values, settings, keys)
-
-
-async def _page(client: AsyncClient, cursor: str) -> tuple[Any, ...]:
-    answer = await client._request(lambda i: (int(Op.BACKUP), i, cursor))
-    return answer[3:9]
+        page = await client._request(BackupPage, Op.BACKUP, cursor)
+        keys += page.keys
+        on_progress(page.done, page.total)
+        if not (cursor := page.cursor):
+            return Contents(dict(page.values), dict(page.settings), keys)

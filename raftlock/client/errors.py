@@ -6,8 +6,11 @@ numbers and tuples into lists. So the constructors convert their arguments back.
 
 from typing import Any, NamedTuple
 
-from raftlock_wire import quotas
+from msgspec.structs import astuple
+
+from raftlock_wire import answers, quotas
 from raftlock_wire.cycles import Wait
+from raftlock_wire.reading import details_of
 from raftlock_wire.status import Status
 
 
@@ -32,10 +35,10 @@ class Forcing(NamedTuple):
         return f"force-released by {who}: {self.reason!r}"
 
 
-def forcing_of(fields: tuple[Any, ...]) -> Forcing:
-    """Decode the protocol's forcing."""
-    token, owner, principal, address, reason, wall_us, *_ = fields
-    return Forcing(token, owner, principal, address, reason, wall_us / 1e6)
+def forcing_of(forcing: answers.Forcing) -> Forcing:
+    """Convert the protocol's forcing."""
+    *same, wall_us = astuple(forcing)
+    return Forcing._make((*same, wall_us / 1e6))
 
 
 class RaftlockError(Exception):
@@ -194,3 +197,8 @@ def refusal(status: Status, details: tuple[Any, ...]) -> Refused:
     if status is Status.OVERLOADED and details[1:2] == (quotas.RATE,):
         return QuotaExceeded(Status.QUOTA_EXCEEDED, details[1:3])
     return _TYPES.get(status, Refused)(status, details)
+
+
+def refusal_of(answer: answers.Answer) -> Refused:
+    """Return the exception for an answer that refuses its request."""
+    return refusal(Status(answer.status), details_of(answer))

@@ -6,13 +6,16 @@ import contextlib
 from collections.abc import AsyncIterator, Coroutine
 from typing import Any
 
+from msgspec import convert
+
 from raftlock.client import arguments, transfer
 from raftlock.client.arguments import Seconds
 from raftlock.client.deferred import records, values
 from raftlock.client.errors import OutcomeUnknown, Unavailable, forcing_of, refusal
 from raftlock.client.net.router import Channel
 from raftlock.client.net.routing import Routing
-from raftlock_wire import limits
+from raftlock_wire import answers, limits
+from raftlock_wire.answers import Answer
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
 
@@ -30,8 +33,8 @@ class Queries(Routing):
         is expiring. `check` tells the two apart.
         """
         resource, token = arguments.grant(resource, token)
-        answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)), resource)
-        status = Status(answer[3][0][0])
+        answer = await self._request(answers.Renewed, Op.RENEW, ((resource, token),), to=resource)
+        status = Status(answer.items[0].status)
         # Each lease has its own status, and an unknown outcome must not be read as "not held".
         if status is Status.UNKNOWN:
             raise OutcomeUnknown(f"it is unknown whether {resource!r} was renewed")
@@ -46,8 +49,8 @@ class Queries(Routing):
         replace fencing.
         """
         resource, token = arguments.grant(resource, token)
-        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token), resource)
-        return bool(answer[1] == Status.OK)
+        answer = await self._request(Answer, Op.CHECK, resource, token, to=resource)
+        return answer.status == Status.OK
 
     async def get(self, resource: str, *, stale: bool = False) -> values.LockDetails | None:
         """Return a name's oldest holder, with all its `holders` and its `queue`, or None if it is free.
@@ -74,37 +77,34 @@ class Queries(Routing):
             left = arguments.integer("entries_max", entries_max, 1, left)
         first = page = await self._describe_page(resource, "", left, stale)
         # By the acquire's key, because a waiter can be repeated from one page to the next.
-        found = {info[5:8]: info for info in page[8]}
-        while page[9] and len(found) < left:
-            page = await self._describe_page(resource, page[9], left - len(found), stale)
-            found |= {info[5:8]: info for info in page[8]}
+        found = {(info.session, info.slot, info.n): info for info in page.locks}
+        while page.cursor and len(found) < left:
+            page = await self._describe_page(resource, page.cursor, left - len(found), stale)
+            found |= {(info.session, info.slot, info.n): info for info in page.locks}
         infos = [values.lock_info(info) for info in found.values()]
-        holder_count, weight, limit, waiters = first[4:8]
         shards = self._router.set
         return values.Description(
             resource=resource,
             holders=tuple(info for info in infos if info.state is not GrantState.WAITING),
             queue=tuple(info for info in infos if info.state is GrantState.WAITING),
-            forcings=tuple(map(forcing_of, first[10])),
-            holder_count=holder_count,
-            waiters=waiters,
-            weight=weight,
-            limit=limit or None,
-            etcd_keys=None if shards and shards.shard_of(resource) else sum(first[11:12]),
+            forcings=tuple(map(forcing_of, first.forcings)),
+            holder_count=first.holders,
+            waiters=first.waiters,
+            weight=first.weight,
+            limit=first.limit or None,
+            etcd_keys=None if shards and shards.shard_of(resource) else first.etcd_keys,
         )
 
     async def _describe_page(
         self, resource: str, cursor: str, count: int, stale: bool
-    ) -> tuple[Any, ...]:
+    ) -> answers.DescriptionWithKeys:
         count = min(count, limits.LIST_PAGE_MAX)
         return await self._request(
-            lambda i: (int(Op.DESCRIBE), i, resource, cursor, count, stale), resource
+            answers.DescriptionWithKeys, Op.DESCRIBE, resource, cursor, count, stale, to=resource
         )
 
-    async def _oldest_holder(self, resource: str) -> tuple[Any, ...] | None:
-        answer = await self._request(lambda i: (int(Op.GET), i, resource, False), resource)
-        info: tuple[Any, ...] | None = answer[4]
-        return info
+    async def _oldest_holder(self, resource: str) -> answers.LockInfo | None:
+        return (await self._request(answers.LockFound, Op.GET, resource, False, to=resource)).lock
 
     async def list(
         self,
@@ -186,24 +186,24 @@ class Queries(Routing):
     ) -> AsyncIterator[builtins.list[values.LockInfo]]:
         """Yield a shard's pages. The node works on the next one while this one is decoded and used."""
 
-        def fetch(cursor: str) -> Coroutine[Any, Any, tuple[Any, ...]]:
+        def fetch(cursor: str) -> Coroutine[Any, Any, answers.LockPage]:
             request = (int(by), what, cursor, limits.LIST_PAGE_MAX, stale)
-            return self._request(lambda i: (int(Op.LIST), i, *request), channel)
+            return self._request(answers.LockPage, Op.LIST, *request, to=channel)
 
         loop = asyncio.get_running_loop()
         answer = await fetch("")
-        while cursor := answer[5]:
+        while cursor := answer.cursor:
             ahead = asyncio.Task(fetch(cursor), loop=loop, eager_start=True)
             # The caller may never come back for it, and then its error is not worth a log record.
             ahead.add_done_callback(lambda task: task.cancelled() or task.exception())
             try:
                 await asyncio.sleep(0)  # sends the request
                 fresh_until = loop.time() + PAGE_AHEAD_AGE_MAX_S
-                yield [*map(values.lock_info, answer[4])]
+                yield [*map(values.lock_info, answer.locks)]
                 answer = await (ahead if loop.time() < fresh_until else fetch(cursor))
             finally:
                 ahead.cancel()
-        yield [*map(values.lock_info, answer[4])]
+        yield [*map(values.lock_info, answer.locks)]
 
     async def force_release(
         self, resource: str, token: int, *, reason: str, now: bool = False
@@ -218,9 +218,9 @@ class Queries(Routing):
         arguments.resource(resource)
         arguments.reason(reason)
         answer = await self._request(
-            lambda i: (int(Op.FORCE_RELEASE), i, resource, token, reason, now), resource
+            Answer, Op.FORCE_RELEASE, resource, token, reason, now, to=resource
         )
-        return bool(answer[1] == Status.OK)
+        return answer.status == Status.OK
 
     # The audit log
 
@@ -246,7 +246,12 @@ class Queries(Routing):
             )
         )
         return records.audit_page(
-            await self._request(asked, question.resource if question else None)
+            await self._request(
+                answers.AuditPage,
+                Op.AUDIT_READ,
+                *asked(1)[2:],
+                to=question.resource if question else None,
+            )
         )
 
     async def audit_records(
@@ -271,8 +276,8 @@ class Queries(Routing):
 
     async def members(self) -> values.Members:
         """Return the cluster's members, as the leader sees them."""
-        answer = await self._request(lambda i: (int(Op.MEMBERS), i))
-        return values.members_info(*answer[3:6])
+        answer = await self._request(answers.MemberList, Op.MEMBERS)
+        return values.members_info(answer)
 
     async def identify_node(self, peer_address: str) -> values.NodeIdentity:
         """Have a member ask the node at a peer address who it is.
@@ -280,8 +285,8 @@ class Queries(Routing):
         Raises:
             ChangeRefused: No node answered there.
         """
-        answer = await self._request(lambda i: (int(Op.IDENTIFY_NODE), i, peer_address))
-        return values.node_identity(answer[3])
+        answer = await self._request(answers.NamedValues, Op.IDENTIFY_NODE, peer_address)
+        return convert(answer.values, values.NodeIdentity)
 
     async def add_member(
         self,
@@ -303,7 +308,7 @@ class Queries(Routing):
         """
         new = (arguments.node_id(node_id), incarnation, peer_address, client_address)
         arguments.reason(reason)
-        await self._request(lambda i: (int(Op.ADD_MEMBER), i, *new, reason))
+        await self._request(Answer, Op.ADD_MEMBER, *new, reason)
 
     async def promote_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
         """Make a learner a voter.
@@ -313,7 +318,7 @@ class Queries(Routing):
         """
         of = (arguments.node_id(node_id), incarnation, reason)
         arguments.reason(reason)
-        await self._request(lambda i: (int(Op.PROMOTE_MEMBER), i, *of))
+        await self._request(Answer, Op.PROMOTE_MEMBER, *of)
 
     async def remove_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
         """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
@@ -323,8 +328,8 @@ class Queries(Routing):
         """
         of = (arguments.node_id(node_id), incarnation, reason)
         arguments.reason(reason)
-        await transfer.step_down(self._request, *of)
-        await self._request(lambda i: (int(Op.REMOVE_MEMBER), i, *of))
+        await transfer.step_down(self, *of)
+        await self._request(Answer, Op.REMOVE_MEMBER, *of)
 
     async def transfer_leader(self, node_id: int | None = None, *, reason: str) -> int:
         """Move leadership to a voter, and return the new leader's ID once it serves.
@@ -338,7 +343,7 @@ class Queries(Routing):
         """
         wanted = 0 if node_id is None else arguments.node_id(node_id)
         arguments.reason(reason)
-        return await transfer.transfer_leader(self._request, wanted, reason)
+        return await transfer.transfer_leader(self, wanted, reason)
 
     # Shards
 
@@ -352,7 +357,7 @@ class Queries(Routing):
             return values.shards_info(directory.set_id, directory.routes, router.home)
         channel = router.channel(0)
         if not channel.core.cluster_id:
-            await self._request(lambda i: (int(Op.NODE_STATUS), i), channel)
+            await self._request(Answer, Op.NODE_STATUS, to=channel)
         own = (channel.core.cluster_id, 0, tuple(channel.core.nodes.values()))
         return values.shards_info("", [own], 0)
 
@@ -385,9 +390,7 @@ class Queries(Routing):
         *earlier, last = sorted(others, key=lambda shard: shard != router.home)
 
         async def ask(shard: int) -> None:
-            await self._request(
-                lambda i: (int(Op.REPLACE_SHARD), i, *change), router.channel(shard)
-            )
+            await self._request(Answer, Op.REPLACE_SHARD, *change, to=router.channel(shard))
             await router.refresh(self._timeout_ms / 1_000, force=True)
 
         for shard in earlier:
@@ -398,14 +401,14 @@ class Queries(Routing):
 
     async def confirm_shard(self, *, reason: str) -> None:
         """Let a shard grant again after all its nodes have restarted. It must not have been replaced."""
-        await self._request(lambda i: (int(Op.CONFIRM_SHARD), i, reason))
+        await self._request(Answer, Op.CONFIRM_SHARD, reason)
 
     # Cluster settings
 
     async def settings(self) -> dict[str, int | str]:
         """Return the cluster-wide settings by name."""
-        answer = await self._request(lambda i: (int(Op.SETTINGS), i))
-        return dict(answer[3])
+        answer = await self._request(answers.NamedValues, Op.SETTINGS)
+        return dict(answer.values)
 
     async def change_setting(self, setting: str, value: int | str, *, reason: str) -> None:
         """Change a cluster-wide setting. `reason` is recorded in the audit log.
@@ -416,7 +419,7 @@ class Queries(Routing):
         """
         arguments.reason(reason)
         text = str(arguments.plain(value))
-        await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, text, reason))
+        await self._request(Answer, Op.CHANGE_SETTING, setting, text, reason)
 
     async def shorten_recovery_wait(self, remaining: Seconds, *, reason: str) -> float:
         """Cut the wait after `raftlock recover` to `remaining` seconds. Return the seconds left.
@@ -430,6 +433,6 @@ class Queries(Routing):
         remaining_ms = arguments.milliseconds("remaining", remaining, 0, limits.TTL_MS_MAX)
         arguments.reason(reason)
         answer = await self._request(
-            lambda i: (int(Op.SHORTEN_RECOVERY_WAIT), i, remaining_ms, reason)
+            answers.RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, remaining_ms, reason
         )
-        return float(answer[3] / 1_000)
+        return answer.remaining_ms / 1_000

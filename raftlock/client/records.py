@@ -7,7 +7,7 @@ from typing import Any
 
 from raftlock.client import arguments
 from raftlock.client.errors import RaftlockError
-from raftlock_wire import limits
+from raftlock_wire import answers, limits
 from raftlock_wire.checks import check_request
 from raftlock_wire.messages import Op
 
@@ -82,16 +82,15 @@ def audit_request(
     return lambda request_id: (int(Op.AUDIT_READ), request_id, *rest)
 
 
-def audit_page(answer: tuple[Any, ...]) -> AuditPage:
-    """Decode a successful response to AUDIT_READ."""
-    applied_index, spans, next_index, next_position, complete, records = answer[3:9]
+def audit_page(page: answers.AuditPage) -> AuditPage:
+    """Convert the answer to AUDIT_READ."""
     return AuditPage(
-        applied_index=applied_index,
-        spans=tuple((first, last) for first, last in spans),
-        next_index=next_index,
-        next_position=next_position,
-        complete=complete,
-        records=tuple(records),
+        applied_index=page.applied_index,
+        spans=tuple(page.spans),
+        next_index=page.next_index,
+        next_position=page.next_position,
+        complete=page.complete,
+        records=tuple(page.rows),
     )
 
 

@@ -1,12 +1,12 @@
 """The results of the client's queries."""
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
-from typing import Any
 
 from raftlock.client.errors import Forcing
 from raftlock.client.locking.terms import Claim, claim_of
+from raftlock_wire import answers
 from raftlock_wire.messages import GrantState
 
 
@@ -113,27 +113,24 @@ def lock_details(description: Description) -> LockDetails | None:
     )
 
 
-_CLAIM_INFO_COUNT = 19
-
-
-def lock_info(info: tuple[Any, ...]) -> LockInfo:
-    """Decode the protocol's info tuple. In GET and in a session's list it has no claim."""
-    has_claim = len(info) >= _CLAIM_INFO_COUNT
-    if not has_claim:
-        info = (*info[:15], 1, 1, 1, info[1] == GrantState.OFFERED)
-    (
-        resource, state, token, rev, owner, session, _, _, ttl_ms, since_us, principal, address,
-        metadata, waiters, expires_ms, weight, limit, names, offer,
-    ) = info[:_CLAIM_INFO_COUNT]  # fmt: skip
-    ttl = ttl_ms / 1_000 if ttl_ms else None
-    expires_in = None if expires_ms is None else expires_ms / 1_000
-    claim = claim_of(resource, weight, limit) if has_claim else None
+def lock_info(info: answers.LockInfo) -> LockInfo:
+    """Convert the protocol's info. In GET and in a session's list it has no claim."""
+    if isinstance(info, answers.ClaimInfo):
+        claim = claim_of(info.resource, info.weight, info.limit)
+        names, offer = info.names, info.offer
+    else:
+        claim, names, offer = None, 1, info.state == GrantState.OFFERED
     return LockInfo(
-        resource=resource, state=GrantState(state), token=token, rev=rev, owner=owner,
-        session=session, ttl=ttl, since=since_us / 1e6, principal=principal, address=address,
-        metadata=metadata or {}, waiters=waiters, expires_in=expires_in, claim=claim, names=names,
-        offer=offer,
+        resource=info.resource, state=GrantState(info.state), token=info.token, rev=info.rev,
+        owner=info.owner, session=info.session, ttl=info.ttl_ms / 1_000 or None,
+        since=info.since_wall_us / 1e6, principal=info.principal, address=info.address,
+        metadata=info.metadata or {}, waiters=info.waiters, expires_in=_seconds(info.expires_in_ms),
+        claim=claim, names=names, offer=offer,
     )  # fmt: skip
+
+
+def _seconds(time_ms: int | None) -> float | None:
+    return None if time_ms is None else time_ms / 1_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,11 +167,6 @@ class NodeIdentity:
     """The client address in its configuration."""
 
 
-def node_identity(found: Mapping[str, Any]) -> NodeIdentity:
-    """Decode the response to IDENTIFY_NODE."""
-    return NodeIdentity(**{name: found[name] for name in NodeIdentity.__dataclass_fields__})
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Members:
     """The cluster's membership."""
@@ -191,24 +183,21 @@ class Members:
         return next((m for m in self.members if m.node_id == node_id), None)
 
 
-def members_info(cluster_id: str, settled: bool, rows: tuple[Any, ...]) -> Members:
-    """Decode the response to MEMBERS."""
-    return Members(
-        cluster_id=cluster_id,
-        settled=settled,
-        members=tuple(
-            MemberInfo(
-                node_id=node_id,
-                incarnation=incarnation,
-                peer_address=peer,
-                client_address=client,
-                voter=voter,
-                behind=behind,
-                heard=None if heard_ms is None else heard_ms / 1_000,
-            )
-            for node_id, incarnation, peer, client, voter, behind, heard_ms, *_ in rows
-        ),
+def members_info(listed: answers.MemberList) -> Members:
+    """Convert the answer to MEMBERS."""
+    members = tuple(
+        MemberInfo(
+            node_id=member.node_id,
+            incarnation=member.incarnation,
+            peer_address=member.peer_address,
+            client_address=member.client_address,
+            voter=member.voter,
+            behind=member.behind,
+            heard=_seconds(member.heard_ms),
+        )
+        for member in listed.members
     )
+    return Members(cluster_id=listed.cluster_id, settled=listed.settled, members=members)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -312,9 +301,3 @@ class NodeStatus:
     """The ID of its set of shards. Empty if it is not sharded, or has not joined its set yet."""
     unconfirmed: bool = False
     """Whether its shard awaits confirmation after all its nodes restarted."""
-
-
-def node_status(values: dict[str, Any]) -> NodeStatus:
-    """Decode the response to NODE_STATUS, ignoring fields that this version does not know."""
-    names = NodeStatus.__dataclass_fields__
-    return NodeStatus(**{name: value for name, value in values.items() if name in names})

@@ -11,7 +11,7 @@ from raftlock.client.net.connection import framed
 from raftlock.transport.blocking import connect, receive
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
-from raftlock_wire.shards import shard_map
+from raftlock_wire.reading import read_answer, shard_map
 from raftlock_wire.status import Status
 from tests.e2e.node import wait_until
 from tests.e2e.shard_set import ShardSet
@@ -25,7 +25,7 @@ class Caller:
 
     def __init__(self, endpoint):
         self.sock = connect(endpoint, timeout_s=60, tls=None)
-        self.map = shard_map(self.ask(Op.HELLO, 1, 1, None, None, "test"))
+        self.map = shard_map(read_answer(Op.HELLO, self.ask(Op.HELLO, 1, 1, None, None, "test")))
 
     def ask(self, code, *fields):
         self.sock.sendall(framed([(int(code), 1, *fields)]))

@@ -130,9 +130,9 @@ def _offers_are_in_session(table: Any, grant: Grant | None, token: int) -> Renew
     return RenewalClass.SESSION if kind is RenewalClass.OFFER else kind
 
 
-def _started_beside(self: Acquire, ask: Any, now_us: int) -> None:
-    self._ask = ask
-    self.client.asking.start(ask, now_us)
+def _started_beside(self: Acquire, call: Any, now_us: int) -> None:
+    self._call = call
+    self.client.calls.start(call, now_us)
 
 
 def _extended_first(
@@ -149,9 +149,9 @@ def _extended_first(
 def _answered_now(
     self: Calls, message: Any, now_us: int, inner: Callable[..., None] = Calls.answer
 ) -> None:
-    ask = self._attempts.get(message[0])
-    if ask is not None:
-        ask.first_us = ask.sent_us = now_us
+    call = self._attempts.get(message[0])
+    if call is not None:
+        call.first_us = call.sent_us = now_us
     inner(self, message, now_us)
 
 

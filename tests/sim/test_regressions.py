@@ -27,6 +27,7 @@ from raftlock_wire.ids import NodeId, Term
 from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.membership import Member, Membership
 from raftlock_wire.messages import Op
+from raftlock_wire.reading import read_answer
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import Log
 from tests.unit.replica.kit import LATE_MS, MS, with_lock
@@ -54,11 +55,11 @@ class Server:
             rng=random.Random(0), nonces=lambda: bytes(16), session_ttl_ms=60_000
         )
         hello = (1, int(Status.OK), True, PROTOCOL_VERSION, "cluster", 1, [(1, "node1:7401")], {})
-        self.client.connected(hello, 0)
+        self.client.connected(read_answer(Op.HELLO, hello), 0)
 
     def asked(self, op: Op) -> tuple[Any, ...]:
         """Take the newest request of a kind out of what the client sent."""
-        outbox = self.client.asking.outbox
+        outbox = self.client.calls.outbox
         request = next(r for r in reversed(outbox) if r[0] == op)
         outbox.clear()
         return request

@@ -1,6 +1,6 @@
 """Answers and events as typed records. Each encodes to its wire form; PROTOCOL.md has the fields.
 
-Only servers import this module, because it needs msgspec.
+Servers build them, and clients get them from `reading`.
 
 `count` is always the session's event count (L9). Statuses are plain integers, which encode faster
 than members of an enum.
@@ -9,10 +9,11 @@ than members of an enum.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Self
 
-from msgspec import Raw, Struct
+from msgspec import Struct
 
 from raftlock_wire.cycles import Wait
 from raftlock_wire.messages import Event
+from raftlock_wire.shards import ShardMap
 from raftlock_wire.status import Status
 
 
@@ -113,14 +114,13 @@ class Welcome(Answer, kw_only=True):
     node_id: int
     nodes: Sequence[tuple[int, str]]
     """(node id, client address) of each member."""
-    limits: Mapping[str, int]
+    limits: Mapping[str, Any]
 
 
 class ShardWelcome(Welcome, kw_only=True):
     """The hello was accepted by a node of a set of shards."""
 
-    shards: Sequence[Any]
-    """A `ShardMap`."""
+    shards: ShardMap
 
 
 class UnsupportedVersion(Answer, kw_only=True):
@@ -270,8 +270,8 @@ type BackupKey = tuple[bytes, bytes, int, int, int]
 
 
 class BackupPage(Answer, kw_only=True):
-    values: Mapping[str, int | str]
-    settings: Mapping[str, int | str]
+    values: Mapping[str, Any]
+    settings: Mapping[str, Any]
     keys: Sequence[BackupKey]
     done: int
     total: int
@@ -397,11 +397,12 @@ class LockPage(Answer, kw_only=True):
 
 class AuditPage(Answer, kw_only=True):
     applied_index: int
-    spans: Sequence[Sequence[object]]
+    spans: Sequence[tuple[int, int]]
     next_index: int
     next_position: int
     complete: bool
-    rows: Sequence[Raw]
+    rows: Sequence[Any]
+    """A map for each record. A server has them encoded already, as `msgspec.Raw`."""
 
 
 # Administration
@@ -410,7 +411,7 @@ class AuditPage(Answer, kw_only=True):
 class NamedValues(Answer, kw_only=True):
     """A node's status, or the cluster's settings."""
 
-    values: Mapping[str, int | str | bool]
+    values: Mapping[str, Any]
 
 
 class MemberInfo(Record, kw_only=True):
@@ -485,7 +486,7 @@ class Goodbye(Pushed, kw_only=True):
 
 
 class WatchedEvent(Pushed, kw_only=True):
-    """The next changes of a watch (P7). `watching` has the client's view of it."""
+    """The next changes of a watch (P7)."""
 
     code: int = int(Event.WATCHED)
     watch: int
@@ -493,8 +494,8 @@ class WatchedEvent(Pushed, kw_only=True):
     synced: bool
     index: int
     position: int
-    changes: Raw
-    """An encoded array, so that a change is encoded once for all its watchers."""
+    changes: Any
+    """A list of `watching.Change`. A server has it as `msgspec.Raw`, encoded once for all watchers."""
 
 
 class WatchEndedEvent(Pushed, kw_only=True):

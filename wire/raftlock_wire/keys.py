@@ -15,7 +15,8 @@ from msgspec import Meta, Struct
 
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, Pushed
-from raftlock_wire.messages import Event
+from raftlock_wire.messages import Event, Op
+from raftlock_wire.reading import ANSWERS, EVENTS, record
 from raftlock_wire.status import Status
 
 NO_END = b"\0"
@@ -29,7 +30,11 @@ class _Record(Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fie
     pass
 
 
-class KeyValue(_Record, frozen=True):
+class _Result(_Record, frozen=True, forbid_unknown_fields=False):
+    """A part of an answer, to which a newer server may append elements."""
+
+
+class KeyValue(_Result, frozen=True):
     key: bytes
     value: bytes
     create_revision: int
@@ -40,7 +45,7 @@ class KeyValue(_Record, frozen=True):
     """0: it has none."""
 
 
-class KeyEvent(_Record, frozen=True):
+class KeyEvent(_Result, frozen=True):
     """A change of one key. For a deletion, `kv` has only the key and the `mod_revision`."""
 
     kv: KeyValue
@@ -157,25 +162,25 @@ def in_range(name: bytes, key: bytes, range_end: bytes) -> bool:
 # Results. Each `revision` is the present one just after that operation.
 
 
-class RangeResult(_Record, tag=0, frozen=True):
+class RangeResult(_Result, tag=0, frozen=True):
     revision: int
     kvs: Sequence[KeyValue]
     more: bool
     count: int
 
 
-class PutResult(_Record, tag=1, frozen=True):
+class PutResult(_Result, tag=1, frozen=True):
     revision: int
     previous: KeyValue | None
 
 
-class DeleteResult(_Record, tag=2, frozen=True):
+class DeleteResult(_Result, tag=2, frozen=True):
     revision: int
     deleted: int
     previous: Sequence[KeyValue]
 
 
-class TxnResult(_Record, tag=3, frozen=True):
+class TxnResult(_Result, tag=3, frozen=True):
     succeeded: bool
     results: Sequence[KeyResult]
 
@@ -264,3 +269,20 @@ class KeysWatched(Pushed, kw_only=True):
     """If set, no watch of this connection gets an event until it sends `AckKeyEvents`."""
     next_skip: int = 0
     """The `skip` of the watch that continues this one, if the last revision is too large for one event."""
+
+
+EVENTS[Event.KEYS_WATCHED] = record(KeysWatched)
+ANSWERS |= {
+    code: {Status.OK: read, Status.REFUSED: record(KeysRefused)}
+    for code, read in {
+        Op.WRITE_KEYS: record(KeysResult),
+        Op.READ_KEYS: record(KeysResult),
+        Op.COMPACT_KEYS: record(KeysAnswer),
+        Op.GRANT_LEASE: record(LeaseGranted),
+        Op.REVOKE_LEASE: record(KeysAnswer),
+        Op.KEEP_LEASE: ANSWERS[Op.RENEW][Status.OK],
+        Op.READ_LEASE: record(LeaseFound),
+        Op.LIST_LEASES: record(LeaseList),
+        Op.WATCH_KEYS: record(KeysAnswer),
+    }.items()
+}

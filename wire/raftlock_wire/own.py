@@ -1,7 +1,6 @@
-"""The server's encoder. It gives the bytes of `codec.pack` faster, and also encodes typed records.
+"""The encoder of valid values. It gives the bytes of `codec.pack` faster, and also encodes typed records.
 
-Clients keep `codec.pack`: they do not depend on msgspec, which would also turn a date or a UUID
-into text where the caller should get an error.
+Check a caller's value with `codec.pack` first: this one would turn a date or a UUID into text.
 """
 
 from typing import Any
@@ -12,7 +11,7 @@ from raftlock_wire.codec import pack
 
 
 def pack_own(value: Any) -> bytes:
-    """Return what `pack` does for a value that this node made or decoded. Any thread may call it."""
+    """Return what `pack` does for a value that this process made or decoded. Any thread may call it."""
     try:
         return encode(value)
     except TypeError, RecursionError:

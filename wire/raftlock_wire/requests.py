@@ -1,6 +1,6 @@
 """Requests and log commands as typed records. Each encodes to its wire form, `[code, id, *fields]`.
 
-Only servers import this module, because it needs msgspec. wire/PROTOCOL.md describes the fields.
+wire/PROTOCOL.md describes the fields. The client sends tuples instead, to start faster.
 
 Decoding checks the shape and the types, and `Request.check` the rest. The frequent requests state
 their ranges in their types, so that the decoder checks nearly everything. The others leave that to

@@ -1,11 +1,8 @@
 """Which shard of a set a name belongs to, and what a node tells its clients about the set."""
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from zlib import crc32
-
-WELCOME_POSITION = 8
-"""Where the answer to a hello has the set. An unsharded cluster's answer ends before it."""
 
 UNCONFIRMED = "unconfirmed"
 """The reason of OVERLOADED from a shard that may have been replaced (S4)."""
@@ -63,7 +60,7 @@ class ShardRoute(NamedTuple):
     """Empty while the set has not formed."""
     generation: int
     """How often the shard has been replaced. Of two routes in one set, the higher generation is right."""
-    addresses: Sequence[str]
+    addresses: tuple[str, ...]
     """Its members' client addresses. Empty for a client that comes through a proxy."""
 
 
@@ -76,11 +73,3 @@ class ShardMap(NamedTuple):
     """The number of the node's own shard."""
     routes: Sequence[ShardRoute]
     """By shard number."""
-
-
-def shard_map(welcome: Sequence[Any]) -> ShardMap | None:
-    """Return the set in the answer to an accepted hello, or None if the cluster is not sharded."""
-    if len(welcome) <= WELCOME_POSITION:
-        return None
-    set_id, shard, routes, *_ = welcome[WELCOME_POSITION]
-    return ShardMap(set_id, shard, [ShardRoute(*route[:3]) for route in routes])

@@ -4,9 +4,12 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple, Self
 
+from raftlock_wire.answers import WatchedEvent
 from raftlock_wire.checks import check_cursor
 from raftlock_wire.errors import BadField
 from raftlock_wire.limits import SHARDS_MAX
+from raftlock_wire.messages import Event
+from raftlock_wire.reading import EVENTS, listing, row
 
 
 class Kind(StrEnum):
@@ -95,6 +98,9 @@ class Change(NamedTuple):
         return cls._make(array[: len(cls._fields)])
 
 
+EVENTS[Event.WATCHED] = listing(WatchedEvent, "changes", row(Change, len(Change._fields)))
+
+
 class Watched(NamedTuple):
     """A WATCHED event, from element 2 on."""
 
@@ -126,11 +132,11 @@ class WatchReader:
         self._holders = None
         return None if self.cursor is None else (*self.cursor,)
 
-    def read(self, event: Watched, cluster_id: str) -> list[Change]:
+    def read(self, event: WatchedEvent, cluster_id: str) -> list[Change]:
         """Return an event's changes, or RESET, all holders and SYNCED once they are complete."""
-        changes = [Change.from_array(array) for array in event.changes]
+        changes: list[Change] = event.changes
         if event.synced:
-            self.cursor = Cursor(cluster_id, event.log_index, event.position)
+            self.cursor = Cursor(cluster_id, event.index, event.position)
         if event.reset:
             self._holders, self._cause = {}, event.reset
         holders = self._holders
@@ -150,5 +156,5 @@ class WatchReader:
         return [
             Change(Kind.RESET.value, cause=self._cause),
             *[holders[key] for key in sorted(holders)],
-            Change(Kind.SYNCED.value, log_index=event.log_index, position=event.position),
+            Change(Kind.SYNCED.value, log_index=event.index, position=event.position),
         ]

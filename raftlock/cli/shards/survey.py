@@ -13,7 +13,8 @@ from raftlock.cli.tls import tls
 from raftlock.client import NodeStatus, RaftlockError, Unavailable
 from raftlock.client.net.connection import Connection, check_hello, fetch_status
 from raftlock.transport.dialer import Dialer
-from raftlock_wire.shards import ShardMap, ShardRoute, shard_map
+from raftlock_wire.reading import shard_map
+from raftlock_wire.shards import ShardMap, ShardRoute
 
 TIMEOUT_S = 2.0
 """A node that does not respond within this time counts as unreachable."""
@@ -198,7 +199,7 @@ async def fetch_map(address: str, timeout_s: float) -> ShardMap | None:
     try:
         async with asyncio.timeout(timeout_s):
             await Dialer().connect(lambda: connection, address, tls())
-            check_hello(welcome := await connection.hello)
+            welcome = check_hello(await connection.hello)
     except OSError, TimeoutError, RaftlockError:
         return None
     finally:

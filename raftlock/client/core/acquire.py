@@ -4,17 +4,38 @@ An acquire is identified by its key, (session, slot, n), which makes retries ide
 reported as failed only once no attempt can still be granted (R4).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import Enum, auto
-from typing import Any, Protocol
+from functools import partial
+from typing import Protocol
 
 from raftlock.client.core.handles import Claims, Handle, Hold, margin_us
 from raftlock.client.core.results import AcquireResult, check_taken, deadlocked
-from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls, failure, rejection
-from raftlock.client.core.session import SessionView
-from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
+from raftlock.client.core.retry import NOT_ALLOWED, Call, Calls, Request, failure, rejection
+from raftlock.client.core.session import SessionView, WaitEvent
+from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal_of
+from raftlock_wire.answers import (
+    Answer,
+    BadRequest,
+    ClaimHeld,
+    Deadlocked,
+    DeadlockEvent,
+    Description,
+    Granted,
+    GrantOver,
+    Held,
+    LeaseNotHeld,
+    LeaseState,
+    LockFound,
+    LockInfo,
+    Overloaded,
+    Queued,
+    Renewed,
+    TimeoutEvent,
+    WaitOver,
+)
 from raftlock_wire.limits import CLAIM_LIMIT_MAX, LIST_PAGE_MAX
-from raftlock_wire.messages import Event, GrantState, Op
+from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
 
@@ -24,7 +45,7 @@ __all__ = ["Acquire", "AcquireResult", "by_strictness", "check_taken"]
 class AcquireClient(Protocol):
     """What an acquire needs from its client. `ClientSession` documents each member."""
 
-    asking: Calls
+    calls: Calls
     closing: bool
 
     @property
@@ -48,7 +69,8 @@ class _State(Enum):
 
 
 _RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
-_REFUSED = frozenset({Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, *NOT_ALLOWED})
+_Outcome = Granted | Queued | Held | GrantOver | WaitOver | Deadlocked
+"""The answers that tell what has become of the key. Each has the session's event count."""
 
 
 def by_strictness(claims: Claims) -> list[tuple[str, int, int]]:
@@ -97,7 +119,7 @@ class Acquire:
         self._state = _State.NEW
         self._client: AcquireClient | None = None
         self._session: SessionView | None = None
-        self._ask: Call | None = None
+        self._call: Call | None = None
         self._report: AcquireResult | RaftlockError | None = None
         self._refusal = ""
         self._overloaded = ("", 0.0)
@@ -118,8 +140,8 @@ class Acquire:
         """Send the acquire under the key (session, slot, n)."""
         self._session, self.slot, self.n = session, slot, n
         self._state = _State.REQUESTING
-        ask = Call(self._build, self._answered, self._at_limit, self.limit_us, session.session_id)
-        self._start(ask, now_us)
+        call = Call(self._build, self._answered, self._at_limit, self.limit_us, session.session_id)
+        self._start(call, now_us)
 
     def give_up(self, now_us: int) -> None:
         """Abandon the acquire. The cancel is retried until answered, so no grant is orphaned."""
@@ -134,24 +156,24 @@ class Acquire:
         """Fail an acquire that was never sent."""
         self._finish(error)
 
-    def ask_again(self, now_us: int) -> None:
+    def resend(self, now_us: int) -> None:
         """Resend under the same key, because an event for it may have been missed (L9)."""
-        if self._state in (_State.REQUESTING, _State.QUEUED) and self._ask is not None:
-            self.client.asking.again(self._ask, now_us)
+        if self._state in (_State.REQUESTING, _State.QUEUED) and self._call is not None:
+            self.client.calls.again(self._call, now_us)
 
-    def event(self, event: Answer, now_us: int) -> None:
+    def event(self, event: WaitEvent, now_us: int) -> None:
         """Handle an OFFERED, TIMEOUT or DEADLOCK event for this key."""
         if self._state not in (_State.REQUESTING, _State.QUEUED):
             return
-        if event[1] == Event.TIMEOUT:
+        if isinstance(event, TimeoutEvent):
             self._finish(AcquireResult(status=Status.TIMEOUT))
-        elif event[1] == Event.DEADLOCK:
-            self._finish(deadlocked(event[6]))
-        elif len(event) > 9 and event[9] and not self._is_outdated(event[3]):
+        elif isinstance(event, DeadlockEvent):
+            self._finish(deadlocked(event.cycle))
+        elif event.held and not self._is_outdated(event.count):
             # `held`: a short wait has ended in a grant, so this is a late OK (L10).
-            self._granted(event[7], event[8])
+            self._granted(event.token, event.rev)
         else:
-            self._accept_offer(event[7], now_us)
+            self._accept_offer(event.token, now_us)
 
     def session_timed_out(self, now_us: int) -> None:
         """Cancel: the session has passed its local deadline, but may be alive on the server."""
@@ -179,14 +201,14 @@ class Acquire:
 
     # Requesting
 
-    def _start(self, ask: Call, now_us: int) -> None:
-        if self._ask is not None and not self._ask.over:
-            self.client.asking.finish(self._ask)
-        self._ask = ask
-        ask.on_rejected = self._rejected
-        self.client.asking.start(ask, now_us)
+    def _start(self, call: Call, now_us: int) -> None:
+        if self._call is not None and not self._call.over:
+            self.client.calls.finish(self._call)
+        self._call = call
+        call.on_rejected = self._rejected
+        self.client.calls.start(call, now_us)
 
-    def _build(self, request_id: int) -> tuple[Any, ...]:
+    def _build(self, request_id: int) -> Request:
         session_id = self.session.session_id
         if self._exclusive and not self.holding:
             return (
@@ -198,97 +220,97 @@ class Acquire:
             self.claims, self.owner, self.ttl_ms, self.wait_ms, self.metadata, self.holding,
         )  # fmt: skip
 
-    def _answered(self, ask: Call, answer: Answer, sent_us: int) -> bool:
-        del sent_us
-        status = Status(answer[1])
-        overloaded = status is Status.OVERLOADED
-        self._overloaded = (answer[4], answer[3] / 1_000) if overloaded else ("", 0.0)
-        known = status is Status.OK or status.known
-        if not (known or answer[2]):
+    def _answered(self, call: Call, answer: Answer, _sent_us: int) -> bool:
+        self._refusal, self._overloaded = "", ("", 0.0)
+        if isinstance(answer, _Outcome):
+            self.session.hi = max(self.session.hi, answer.count)
+            return self._decided(call, answer)
+        status = Status(answer.status)
+        if status in _RETRY or not (status.known or answer.final):
             self._refusal = status.name
+            if isinstance(answer, Overloaded):
+                self._refusal += f" ({explained(answer.reason)})"
+                self._overloaded = (answer.reason, answer.retry_after_ms / 1_000)
             return False
-        if status in _RETRY:
-            cause = f" ({explained(answer[4])})" if overloaded else ""
-            self._refusal = f"{status.name}{cause}"
-            return False
-        self._refusal = ""
         if status is Status.SESSION_EXPIRED:
             self._find_orphan(self.client.now_us)
             return True
-        if not known or status in _REFUSED:
-            return self._refused(ask, answer)
-        self.session.hi = max(self.session.hi, answer[3])
-        if status is Status.OK:
-            if self._is_outdated(answer[3]):
+        return self._refused(call, answer)
+
+    def _decided(self, call: Call, answer: _Outcome) -> bool:
+        """Act on what has become of the key. Return whether the call is over."""
+        match answer:
+            case Granted() if answer.status == Status.OFFERED:
+                self._accept_offer(answer.token, self.client.now_us)
+            case Granted():
+                if self._is_outdated(answer.count):
+                    return False
+                self._granted(answer.token, answer.rev)
+            case Queued():
+                self._state = _State.QUEUED
+                self.client.calls.park(call)
                 return False
-            self._granted(answer[4], answer[5])
-            return True
-        if status is Status.OFFERED:
-            self._accept_offer(answer[4], self.client.now_us)
-        elif status is Status.QUEUED:
-            self._state = _State.QUEUED
-            self.client.asking.park(ask)
-            return False
-        elif status is Status.ENDING:
-            self._cancel(AcquireResult(status=status), self.client.now_us)
-        elif status is Status.HELD:
-            self._finish(
-                AcquireResult(
-                    status=status,
-                    resource=answer[7] if len(answer) > 7 else self.resource,
-                    holder=answer[4],
-                    holder_token=answer[5],
-                    held_since_wall_us=answer[6],
-                )
-            )
-        elif status is Status.DEADLOCK:
-            self._finish(deadlocked(answer[4]))
-        else:
-            self._finish(AcquireResult(status=status))
+            case Held():
+                self._finish(self._held(answer))
+            case Deadlocked():
+                self._finish(deadlocked(answer.cycle))
+            case GrantOver(status=Status.ENDING):
+                self._cancel(AcquireResult(status=Status.ENDING), self.client.now_us)
+            case _:
+                self._finish(AcquireResult(status=Status(answer.status)))
         return True
+
+    def _held(self, answer: Held) -> AcquireResult:
+        return AcquireResult(
+            status=Status.HELD,
+            resource=answer.resource if isinstance(answer, ClaimHeld) else self.resource,
+            holder=answer.owner,
+            holder_token=answer.token,
+            held_since_wall_us=answer.since_wall_us,
+        )
 
     def _is_outdated(self, count: int) -> bool:
         """Return whether news of a grant predates a session event that may have ended it (L9)."""
         return not self.ttl_ms and count < self.session.hi
 
     def _granted(self, token: int, rev: int) -> None:
-        ask, now_us, ttl_us = self._ask, self.client.now_us, self.ttl_ms * 1_000
-        assert ask is not None
+        call, now_us, ttl_us = self._call, self.client.now_us, self.ttl_ms * 1_000
+        assert call is not None
         if not ttl_us:
             self._make_handle(token, rev, 0, 0)
             return
         # The news may have been on its way for any time, and a retry does not extend the lease. Only
         # the first attempt is certain to precede the grant.
-        deadline_us = ask.first_us + ttl_us - margin_us(ttl_us)
+        deadline_us = call.first_us + ttl_us - margin_us(ttl_us)
         if deadline_us - now_us < ttl_us // 2:
             self._accept_offer(token, now_us)
         else:
-            next_renew_us = now_us if ask.attempts > 1 else ask.first_us + ttl_us // 3
+            next_renew_us = now_us if call.attempts > 1 else call.first_us + ttl_us // 3
             self._make_handle(token, rev, deadline_us, next_renew_us)
 
-    def _refused(self, ask: Call, answer: Answer) -> bool:
-        if not answer[2] and answer[1] == Status.BAD_REQUEST and answer[3] == "session":
+    def _refused(self, call: Call, answer: Answer) -> bool:
+        if not answer.final and isinstance(answer, BadRequest) and answer.field == "session":
             # The session is not attached to this connection. Attach it, then retry.
             self.client.attach_again(self.session)
             return False
-        error = refusal(Status(answer[1]), tuple(answer[3:]))
-        if answer[2] or ask.attempts == 1:
+        error = refusal_of(answer)
+        if answer.final or call.attempts == 1:
             self._finish(error)
         else:
             # Only this attempt was refused. An earlier one may still take effect (R4).
             self._cancel(error, self.client.now_us)
         return True
 
-    def _at_limit(self, ask: Call) -> None:
+    def _at_limit(self, call: Call) -> None:
         if self._state is _State.REQUESTING and self._refusal in ("", Status.NO_QUORUM.name):
-            error = failure(ask, "")
+            error = failure(call, "")
             if isinstance(error, Unavailable):
                 # No node accepted an attempt, so there is nothing to cancel (R4). Without a leader,
                 # a cancel would not be answered either.
                 self._finish(error)
                 return
-        if self._state is _State.REQUESTING and ask.over_rate is not None:
-            self._cancel(ask.over_rate, self.client.now_us)
+        if self._state is _State.REQUESTING and call.over_rate is not None:
+            self._cancel(call.over_rate, self.client.now_us)
             return
         unanswered = "" if self._state is _State.QUEUED else "no response in time"
         overloaded, retry_after = self._overloaded
@@ -300,11 +322,11 @@ class Acquire:
         )
         self._cancel(report, self.client.now_us)
 
-    def _rejected(self, ask: Call, error: RaftlockError) -> None:
+    def _rejected(self, call: Call, error: RaftlockError) -> None:
         """Fail the caller now and cancel in the background: cancels need a valid API key too."""
         on_done, self._on_done = self._on_done, lambda _: None
         if self._state is _State.REQUESTING:
-            on_done(rejection(ask, error))
+            on_done(rejection(call, error))
         else:
             on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
         self.give_up(self.client.now_us)
@@ -315,38 +337,36 @@ class Acquire:
         """Renew the grant once. The lock is held only when that renewal succeeds (L10)."""
         self._state = _State.ACCEPTING
         items = [(self.resource, token)]
-
-        def renewed(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask
-            if answer[1] != Status.OK:
-                return False
-            item = answer[3][0]
-            status = Status(item[0])
-            if status is Status.OK:
-                count = item[1]
-                self.session.hi = max(self.session.hi, count or 0)
-                if self._is_outdated(count or 0):
-                    return False
-                ttl_us = self.ttl_ms * 1_000
-                deadline_us = sent_us + ttl_us - margin_us(ttl_us) if ttl_us else 0
-                if ttl_us and self.client.now_us >= deadline_us:
-                    # The response took longer than the TTL, so the handle would already have
-                    # expired. Renew again.
-                    return False
-                self._make_handle(token, item[2], deadline_us, sent_us + ttl_us // 3)
-                return True
-            if status is Status.NOT_HELD:
-                self._finish(AcquireResult(status=status))
-                return True
-            if status is Status.ENDING:
-                self._cancel(AcquireResult(status=status), self.client.now_us)
-                return True
-            return False
-
+        renewed = partial(self._offer_renewed, token)
         until_us = max(self.limit_us, now_us + 1)
         self._start(
             Call(lambda i: (int(Op.RENEW), i, items), renewed, self._at_limit, until_us), now_us
         )
+
+    def _offer_renewed(self, token: int, _call: Call, answer: Answer, sent_us: int) -> bool:
+        match answer.items[0] if isinstance(answer, Renewed) else None:
+            case LeaseState(status=Status.OK) as lease:
+                return self._offer_accepted(token, lease, sent_us)
+            case LeaseState(status=Status.ENDING):
+                self._cancel(AcquireResult(status=Status.ENDING), self.client.now_us)
+            case LeaseNotHeld():
+                self._finish(AcquireResult(status=Status.NOT_HELD))
+            case _:
+                return False
+        return True
+
+    def _offer_accepted(self, token: int, lease: LeaseState, sent_us: int) -> bool:
+        """Create the handle. Return False if the lease must be renewed again first."""
+        self.session.hi = max(self.session.hi, lease.count or 0)
+        if self._is_outdated(lease.count or 0):
+            return False
+        ttl_us = self.ttl_ms * 1_000
+        deadline_us = sent_us + ttl_us - margin_us(ttl_us) if ttl_us else 0
+        if ttl_us and self.client.now_us >= deadline_us:
+            # The response took longer than the TTL, so the handle would already have expired.
+            return False
+        self._make_handle(token, lease.rev, deadline_us, sent_us + ttl_us // 3)
+        return True
 
     def _make_handle(self, token: int, rev: int, deadline_us: int, next_renew_us: int) -> None:
         client = self.client
@@ -380,22 +400,21 @@ class Acquire:
         self._report = report
         session_id, slot, n = self.session.session_id, self.slot, self.n
 
-        def cancelled(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if answer[1] == Status.SESSION_EXPIRED:
+        def cancelled(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            if answer.status == Status.SESSION_EXPIRED:
                 self._find_orphan(self.client.now_us)
                 return True
-            if not answer[2]:
-                if answer[1] == Status.BAD_REQUEST:
+            if not answer.final:
+                if answer.status == Status.BAD_REQUEST:
                     self.client.attach_again(self.session)
                 return False
             self._finish(report)
             return True
 
-        ask = Call(
+        call = Call(
             lambda i: (int(Op.CANCEL), i, session_id, slot, n), cancelled, session=session_id
         )
-        self._start(ask, now_us)
+        self._start(call, now_us)
 
     def _find_orphan(self, now_us: int, cursor: str = "") -> None:
         """Find and release a grant of this key whose own lease outlives the session (R9)."""
@@ -404,29 +423,30 @@ class Acquire:
         report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
         resource, _, limit = by_strictness(self.claims)[0]
 
-        def build(request_id: int) -> tuple[Any, ...]:
+        def build(request_id: int) -> Request:
             # GET shows only the oldest holder, which is enough if there can be no other.
             if limit == 1:
                 return (int(Op.GET), request_id, resource, False)
             return (int(Op.DESCRIBE), request_id, resource, cursor, LIST_PAGE_MAX, False)
 
-        def seen(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if answer[1] in NOT_ALLOWED:
+        def seen(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            if answer.status in NOT_ALLOWED:
                 self._finish(self._unverifiable())
                 return True
-            if not answer[2]:
+            if not answer.final:
                 return False
-            infos: tuple[Any, ...] = ()
+            infos: Sequence[LockInfo] = ()
             following = ""
-            if answer[1] == Status.OK:
-                infos, following = ((answer[4],), "") if limit == 1 else answer[8:10]
-            for info in filter(None, infos):
-                if tuple(info[5:8]) == key and info[1] != GrantState.WAITING:
-                    self._release(info[2], report)
+            if isinstance(answer, Description):
+                infos, following = answer.locks, answer.cursor
+            elif isinstance(answer, LockFound) and answer.lock is not None:
+                infos = (answer.lock,)
+            for info in infos:
+                if (info.session, info.slot, info.n) == key and info.state != GrantState.WAITING:
+                    self._release(info.token, report)
                     return True
             # The queue comes after all the holders, and need not be read.
-            if following and not (infos and infos[-1][1] == GrantState.WAITING):
+            if following and not (infos and infos[-1].state == GrantState.WAITING):
                 self._find_orphan(self.client.now_us, following)
             else:
                 self._finish(report)
@@ -435,15 +455,14 @@ class Acquire:
         self._start(Call(build, seen), now_us)
 
     def _release(self, token: int, report: AcquireResult | RaftlockError) -> None:
-        def released(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if not answer[2] and answer[1] not in NOT_ALLOWED:
+        def released(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            if not answer.final and answer.status not in NOT_ALLOWED:
                 return False
-            self._finish(report if answer[2] else self._unverifiable())
+            self._finish(report if answer.final else self._unverifiable())
             return True
 
-        ask = Call(lambda i: (int(Op.RELEASE), i, self.resource, token), released)
-        self._start(ask, self.client.now_us)
+        call = Call(lambda i: (int(Op.RELEASE), i, self.resource, token), released)
+        self._start(call, self.client.now_us)
 
     def _unverifiable(self) -> OutcomeUnknown:
         """Return the error for a client that has lost the permission to find or release its grant."""
@@ -454,10 +473,10 @@ class Acquire:
         if self._state is _State.DONE:
             return
         self._state = _State.DONE
-        if self._ask is not None and not self._ask.over:
-            self.client.asking.finish(self._ask)
+        if self._call is not None and not self._call.over:
+            self.client.calls.finish(self._call)
         # Break the reference cycle through the call's callbacks.
-        self._ask = None
+        self._call = None
         if self._session is not None:
             self._session.slots.give_back(self.slot, self)
         self._on_done(result)

@@ -1,7 +1,7 @@
 """The client algorithm of wire/PROTOCOL.md ("The client, in any language"), without I/O.
 
 It combines one client's session, leases and acquires. Time is an argument, outgoing requests
-collect in `asking.outbox`, and results are delivered by callback. AsyncClient and the simulator
+collect in `calls.outbox`, and results are delivered by callback. AsyncClient and the simulator
 drive the same object.
 """
 
@@ -11,21 +11,25 @@ from typing import Any
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.handles import Handle
 from raftlock.client.core.metadata import change_metadata
-from raftlock.client.core.retry import REQUESTS_MAX, Answer, Call, Calls, Result, Rng, must_retry
+from raftlock.client.core.retry import REQUESTS_MAX, Call, Calls, Request, Result, Rng, must_retry
 from raftlock.client.core.session import Sessions, SessionView
 from raftlock.client.errors import RaftlockError, TooManyRequests
+from raftlock_wire.answers import Answer, Pushed, Welcome
 from raftlock_wire.limits import PROTOCOL_VERSION, SLOTS_MAX
 from raftlock_wire.messages import Op
+from raftlock_wire.reading import Array, id_of, read_answer, read_event
 from raftlock_wire.status import Status
+
+HELLO_ID = 1
 
 
 class ClientSession:
     """One client. `now_us` must be read before the resulting requests are sent."""
 
     def __init__(self, *, rng: Rng, nonces: Callable[[], bytes], session_ttl_ms: int) -> None:
-        self.asking = Calls(rng)
+        self.calls = Calls(rng)
         self._sessions = Sessions(
-            self.asking,
+            self.calls,
             nonces=nonces,
             ttl_ms=session_ttl_ms,
             opened=self._session_opened,
@@ -43,7 +47,7 @@ class ClientSession:
     @property
     def now_us(self) -> int:
         """The time of the latest input."""
-        return self.asking.now_us
+        return self.calls.now_us
 
     # The connection
 
@@ -53,34 +57,34 @@ class ClientSession:
     ) -> tuple[Any, ...]:
         """Return a connection's first request. With `cluster_id`, other clusters refuse it."""
         versions = (PROTOCOL_VERSION, PROTOCOL_VERSION)
-        return (int(Op.HELLO), 1, *versions, cluster_id, access_key, client_name)
+        return (int(Op.HELLO), HELLO_ID, *versions, cluster_id, access_key, client_name)
 
-    def connected(self, hello_answer: Answer, now_us: int) -> None:
+    def connected(self, welcome: Welcome, now_us: int) -> None:
         """Start using a connection whose hello was accepted."""
-        self.asking.now_us = now_us
-        self.node_id = hello_answer[5]
-        self.nodes = dict(hello_answer[6])
-        before, self.cluster_id = self.cluster_id, hello_answer[4]
+        self.calls.now_us = now_us
+        self.node_id = welcome.node_id
+        self.nodes = dict(welcome.nodes)
+        before, self.cluster_id = self.cluster_id, welcome.cluster_id
         if before not in ("", self.cluster_id):
             self.cluster_gone(now_us)
-        self.asking.got_connection()
+        self.calls.got_connection()
         self._sessions.connected(now_us)
         self.tick(now_us)
 
     def rejected(self, error: RaftlockError, now_us: int) -> None:
         """Fail waiting callers now, rather than at their timeouts: no node accepts the API key."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         self._session_refused(error)
-        self.asking.rejected(error)
+        self.calls.rejected(error)
 
     def disconnected(self, now_us: int) -> None:
         """Handle the loss of the connection, which by itself ends no lock."""
-        self.asking.now_us = now_us
-        self.asking.lost_connection(now_us)
+        self.calls.now_us = now_us
+        self.calls.lost_connection(now_us)
 
     def cluster_gone(self, now_us: int, why: str = "its cluster was replaced") -> None:
         """Lose every lock and session, since the cluster that now grants their names has none of them."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         for handle in self.handles:
             self._leases.lose(handle, why, release_owed=False)
         self._sessions.cluster_gone()
@@ -92,13 +96,13 @@ class ClientSession:
         waiting, self._waiting = self._waiting, {}
         for acquire in waiting:
             acquire.cluster_gone()
-        self.asking.expire_all(now_us)
-        self.asking.tick(now_us)
+        self.calls.expire_all(now_us)
+        self.calls.tick(now_us)
 
-    def received(self, leader_id: int, messages: list[Answer], now_us: int) -> None:
-        """Handle the messages of one frame."""
-        self.asking.now_us = now_us
-        self.asking.heard(now_us)
+    def received(self, leader_id: int, messages: list[Array], now_us: int) -> None:
+        """Handle the messages of one frame. After BadFrame, close the connection."""
+        self.calls.now_us = now_us
+        self.calls.heard(now_us)
         self.leader_id = leader_id
         # Check deadlines first: a response that is read after one has passed must not create a
         # handle.
@@ -106,20 +110,26 @@ class ClientSession:
         if not self.closing:
             self._sessions.tick(now_us)
         for message in messages:
-            if message[0]:
-                self.asking.answer(message, now_us)
+            if id_of(message):
+                self.calls.answer(message, now_us)
             else:
-                self._sessions.event(message, now_us)
+                self.event(read_event(message), now_us)
 
-    def received_late(self, calls: dict[int, Call], messages: list[Answer], now_us: int) -> None:
-        """Handle a frame of an earlier connection, whose `asking.unrepeated` were `calls`.
+    def event(self, event: Pushed, now_us: int) -> None:
+        """Handle an event of the connection."""
+        self._sessions.event(event, now_us)
+
+    def received_late(self, calls: dict[int, Call], messages: list[Array], now_us: int) -> None:
+        """Handle a frame of an earlier connection, whose unrepeated calls were `calls`.
 
         A renewal counts from when it was sent, so its answer is as good there as anywhere.
         """
         self.tick(now_us)
         for message in messages:
-            if (ask := calls.pop(message[0], None)) is not None and message[1] == Status.OK:
-                ask.on_answer(ask, message, ask.sent_us)
+            if (call := calls.pop(id_of(message), None)) is not None:
+                answer = read_answer(call.code, message)
+                if answer.status == Status.OK:
+                    call.on_answer(call, answer, call.sent_us)
 
     @property
     def why_no_session(self) -> str:
@@ -137,8 +147,8 @@ class ClientSession:
 
     def acquire(self, wanted: Acquire, now_us: int) -> None:
         """Start an acquire, opening a session if needed. Its `on_done` gets the result."""
-        self.asking.now_us = now_us
-        if len(self.asking) + len(self._waiting) >= REQUESTS_MAX:
+        self.calls.now_us = now_us
+        if len(self.calls) + len(self._waiting) >= REQUESTS_MAX:
             raise TooManyRequests(
                 f"this client already has {REQUESTS_MAX} pending requests, the maximum"
             )
@@ -202,21 +212,21 @@ class ClientSession:
 
     def release(self, handle: Handle, now_us: int, done: Result | None = None) -> None:
         """Release a lock, retrying until answered or until the lease must have expired."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         self._leases.release(handle, now_us, done)
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
     ) -> None:
         """Release a lock that this client has no handle for."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         self._leases.release_token(resource, token, now_us, until_us, done)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result
     ) -> None:
         """Change the TTL of a lock that has its own lease."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         self._leases.change_ttl(handle, ttl_ms, now_us, until_us, done)
 
     def change_metadata(
@@ -228,32 +238,31 @@ class ClientSession:
         done: Result,
     ) -> None:
         """Replace a lock's metadata. `done` gets the final response or an error."""
-        self.asking.now_us = now_us
-        change_metadata(self.asking, self._leases, handle, metadata, until_us, done)
+        self.calls.now_us = now_us
+        change_metadata(self.calls, self._leases, handle, metadata, until_us, done)
 
     # Other requests
 
     def request(
-        self, build: Callable[[int], tuple[Any, ...]], now_us: int, until_us: int, done: Result
+        self, build: Callable[[int], Request], now_us: int, until_us: int, done: Result
     ) -> None:
         """Retry a request that needs no session. `done` gets the final response or an error."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
 
-        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
+        def answered(_call: Call, answer: Answer, _sent_us: int) -> bool:
             if must_retry(answer):
                 return False
             done(answer)
             return True
 
-        self.asking.bounded(build, answered, until_us, done, now_us)
+        self.calls.bounded(build, answered, until_us, done, now_us)
 
     def close(self, now_us: int, in_use: Container[Handle] = ()) -> None:
         """Release the locks and close the session. If no response comes, they expire.
 
         The locks `in_use` stay as they are, and so does the session then, until a later call.
         """
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         if not any(handle in in_use for handle in self.handles):
             self.closing = True
             self._leases.close(now_us)
@@ -271,29 +280,29 @@ class ClientSession:
 
     def tick(self, now_us: int) -> None:
         """Run the timers. Deadlines come first, so that nothing acts on an expired lock."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         self._leases.expire(now_us)
         if not self.closing:
             self._sessions.tick(now_us)
-        self.asking.tick(now_us)
+        self.calls.tick(now_us)
         # After the calls, because a renewal that has just timed out makes its leases due again.
         self._leases.renew_due(now_us)
 
     def next_deadline_us(self) -> int | None:
         """Return when `tick` is next due, or None."""
-        asking_us = self.asking.next_deadline_us()
+        calls_us = self.calls.next_deadline_us()
         times = self._leases.due_us() + self._sessions.due_us()
-        return min(times if asking_us is None else [*times, asking_us], default=None)
+        return min(times if calls_us is None else [*times, calls_us], default=None)
 
     @property
     def busy(self) -> bool:
         """Whether any call is unfinished."""
-        return len(self.asking) > 0
+        return len(self.calls) > 0
 
     @property
     def is_needed(self) -> bool:
         """Whether a caller or a lock depends on the connection, rather than only some cleanup."""
-        return self.asking.is_awaited or bool(self._waiting) or self._leases.holds_any
+        return self.calls.is_awaited or bool(self._waiting) or self._leases.holds_any
 
 
 __all__ = ["AcquireResult", "ClientSession", "SessionView"]

@@ -6,6 +6,7 @@ from enum import Enum, auto
 from typing import Any
 
 from raftlock.client.errors import Forcing, forcing_of
+from raftlock_wire.answers import ForcedEvent, ForcedOut, LeaseEnding, LeaseForcedOut, Record
 from raftlock_wire.limits import TTL_MS_MIN
 
 type Claims = tuple[tuple[str, int, int], ...]
@@ -85,10 +86,10 @@ class Handle:
         self.known_ttl_us = self.ttl_us
         self.claims = self.claims or ((self.resource, 1, 1),)
 
-    def learn_forcing(self, message: tuple[Any, ...], position: int) -> None:
-        """Record who forced the grant out, if the message has that optional element."""
-        if len(message) > position and isinstance(message[position], tuple | list):
-            self.forcing = forcing_of(message[position])
+    def learn_forcing(self, news: Record) -> None:
+        """Record who forced the grant out, if this answer or event says."""
+        if isinstance(news, ForcedOut | ForcedEvent | LeaseEnding | LeaseForcedOut):
+            self.forcing = forcing_of(news.forcing)
 
     @property
     def stretched(self) -> bool:

@@ -8,33 +8,42 @@ from collections.abc import Callable, Sequence
 
 from raftlock.client.core.handles import Handle, HandleState, margin_us
 from raftlock.client.core.release import Release
-from raftlock.client.core.retry import BACKOFF_MAX_US, Answer, Call, Calls, Result, must_retry
+from raftlock.client.core.retry import BACKOFF_MAX_US, Call, Calls, Result, must_retry
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import (
     OutcomeUnknown,
     RaftlockError,
     TooManyRequests,
     Unavailable,
-    refusal,
+    refusal_of,
 )
+from raftlock_wire.answers import Answer, LeaseAnswer, LeaseState, LeaseTerms, Record, Renewed
+from raftlock_wire.errors import BadFrame
 from raftlock_wire.limits import RENEW_ITEMS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 RENEW_RETRY_US = 50_000
-FORCING_IN_ANSWER = 4
-"""The position of the forcing in a NOT_HELD answer."""
-_FORCING_IN_RENEWAL = {Status.ENDING: 5, Status.NOT_HELD: 2}
+_NO_OUTCOME = LeaseAnswer(status=Status.UNKNOWN)
+
+
+def _outcomes(answer: Answer | None, count: int) -> Sequence[LeaseAnswer]:
+    """Return the outcome of each of a renewal's `count` leases. Raise BadFrame."""
+    if not isinstance(answer, Renewed):
+        return [_NO_OUTCOME] * count
+    if len(answer.items) != count:
+        raise BadFrame(f"{len(answer.items)} items answer a renewal of {count} leases")
+    return answer.items
 
 
 class Leases:
     """The held handles. A lock that is tied to a session shares the session's deadline."""
 
     def __init__(
-        self, asking: Calls, *, session_ttl_ms: int, session_alive_us: Callable[[int], int]
+        self, calls: Calls, *, session_ttl_ms: int, session_alive_us: Callable[[int], int]
     ) -> None:
         """`session_alive_us` returns the deadline of the session with a given ID."""
-        self._asking = asking
+        self._calls = calls
         self._session_ttl_us = session_ttl_ms * 1_000
         self._session_alive_us = session_alive_us
         self._held: dict[Handle, None] = {}
@@ -130,9 +139,9 @@ class Leases:
         if handle.on_lost is not None:
             handle.on_lost(handle)
 
-    def not_held(self, handle: Handle, message: Answer, forcing_position: int) -> None:
+    def not_held(self, handle: Handle, answer: Record) -> None:
         """Lose a handle for which the cluster has answered NOT_HELD."""
-        handle.learn_forcing(message, forcing_position)
+        handle.learn_forcing(answer)
         self.lose(handle, "the cluster reports that it is no longer held", release_owed=False)
 
     def explain(self, handles: Sequence[Handle], now_us: int) -> None:
@@ -140,28 +149,25 @@ class Leases:
         handles = [handle for handle in handles if handle.forcing is None][:RENEW_ITEMS_MAX]
         items = [(h.resource, h.token) for h in handles]
 
-        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if answer[1] == Status.OK:
-                for handle, item in zip(handles, answer[3], strict=True):
-                    if item[0] in _FORCING_IN_RENEWAL:
-                        handle.learn_forcing(item, _FORCING_IN_RENEWAL[item[0]])
+        def answered(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            for handle, item in zip(handles, _outcomes(answer, len(handles)), strict=True):
+                handle.learn_forcing(item)
             return True
 
         if items:
-            ask = Call(lambda i: (int(Op.RENEW), i, items), answered, once=True)
-            self._asking.start(ask, now_us)
+            call = Call(lambda i: (int(Op.RENEW), i, items), answered, once=True)
+            self._calls.start(call, now_us)
 
     def renew_soon(self, session_id: int) -> None:
         """Renew now the leases that a session acquired, to learn whether any was lost."""
         for handle in self._held:
             if handle.renews and not handle.in_session and handle.session == session_id:
-                handle.next_renew_us = self._asking.now_us
+                handle.next_renew_us = self._calls.now_us
                 self._reschedule(handle)
 
     def renew_due(self, now_us: int) -> None:
         """Renew the leases that are due, in as few requests as possible."""
-        if not self._asking.connected:
+        if not self._calls.connected:
             return
         due = []
         for handle in self._renewals.take_due(now_us):
@@ -187,15 +193,15 @@ class Leases:
         assert handle.hold is not None
 
         def changed(result: Answer | RaftlockError) -> None:
-            status = None if isinstance(result, RaftlockError) else result[1]
+            status = None if isinstance(result, RaftlockError) else result.status
             pause_us = self._pause_us(failed=status not in (Status.OK, Status.HELD))
             handle.renewing = False
-            handle.next_renew_us = self._asking.now_us + pause_us
+            handle.next_renew_us = self._calls.now_us + pause_us
             if status == Status.OK:
                 handle.next_renew_us = self._shorten_at_us(handle)
             elif status == Status.ENDING:
                 self.freeze(handle)
-                self.explain([handle], self._asking.now_us)
+                self.explain([handle], self._calls.now_us)
             self._reschedule(handle)
 
         handle.renewing = True
@@ -207,15 +213,15 @@ class Leases:
     def _renew(self, handles: list[Handle], now_us: int) -> None:
         items = [(h.resource, h.token) for h in handles]
 
-        def renewed(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask
-            ended(answer[3] if answer[1] == Status.OK else no_outcomes, sent_us)
+        def renewed(_call: Call, answer: Answer, sent_us: int) -> bool:
+            ended(answer, sent_us)
             return True
 
-        def timed_out(ask: Call) -> None:
-            ended(no_outcomes, ask.sent_us)
+        def timed_out(call: Call) -> None:
+            ended(None, call.sent_us)
 
-        def ended(outcomes: Sequence[Answer], sent_us: int) -> None:
+        def ended(answer: Answer | None, sent_us: int) -> None:
+            outcomes = _outcomes(answer, len(handles))
             known = [self._renewed(h, o, sent_us) for h, o in zip(handles, outcomes, strict=True)]
             pause_us = self._pause_us(failed=not all(known))
             for handle, is_known in zip(handles, known, strict=True):
@@ -223,17 +229,16 @@ class Leases:
                 handle.next_renew_us = (
                     sent_us + handle.ttl_us // 3
                     if is_known
-                    else self._asking.now_us + min(pause_us, handle.ttl_us // 10)
+                    else self._calls.now_us + min(pause_us, handle.ttl_us // 10)
                 )
                 self._reschedule(handle)
 
-        no_outcomes = [(int(Status.UNKNOWN),)] * len(handles)
         for handle in handles:
             handle.renewing = True
         # One attempt only. A retry could renew leases that were lost in the meantime, and keep them
         # from their waiters.
-        ask = Call(lambda i: (int(Op.RENEW), i, items), renewed, timed_out, once=True)
-        self._asking.start(ask, now_us)
+        call = Call(lambda i: (int(Op.RENEW), i, items), renewed, timed_out, once=True)
+        self._calls.start(call, now_us)
 
     def _pause_us(self, *, failed: bool) -> int:
         """Return the delay before the next renewal, which doubles while outcomes are unknown."""
@@ -241,22 +246,22 @@ class Leases:
             self._retry_us = RENEW_RETRY_US
             return 0
         pause_us, self._retry_us = self._retry_us, min(2 * self._retry_us, BACKOFF_MAX_US)
-        return self._asking.jittered(pause_us)
+        return self._calls.jittered(pause_us)
 
-    def _renewed(self, handle: Handle, item: Answer, sent_us: int) -> bool:
+    def _renewed(self, handle: Handle, item: LeaseAnswer, sent_us: int) -> bool:
         """Apply one lease's renewal result. Return False if its outcome is unknown."""
-        status = item[0]
+        status = item.status
         if handle.state is not HandleState.HELD:
             return True
-        if status == Status.OK:
-            handle.learn(item[2], item[3] * 1_000)
+        if isinstance(item, LeaseState) and status == Status.OK:
+            handle.learn(item.rev, item.ttl_ms * 1_000)
             deadline = sent_us + handle.ttl_us - margin_us(handle.ttl_us)
             handle.own_deadline_us = max(handle.own_deadline_us, deadline)
         elif status == Status.ENDING:
             handle.frozen = True
-            handle.learn_forcing(item, _FORCING_IN_RENEWAL[status])
+            handle.learn_forcing(item)
         elif status == Status.NOT_HELD:
-            self.not_held(handle, item, _FORCING_IN_RENEWAL[status])
+            self.not_held(handle, item)
         else:
             return False
         return True
@@ -287,19 +292,17 @@ class Leases:
         """End a grant on the server: now, or at the end of its minimum hold."""
         until_us = self._lease_end_us(handle)
         held_back = None if handle.hold is None else handle
-        Release(self._asking, handle.resource, handle.token, done, held_back).start(
-            now_us, until_us
-        )
+        Release(self._calls, handle.resource, handle.token, done, held_back).start(now_us, until_us)
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
     ) -> None:
         """Release a lock that this client has no handle for."""
-        Release(self._asking, resource, token, done).start(now_us, until_us)
+        Release(self._calls, resource, token, done).start(now_us, until_us)
 
     def _lease_end_us(self, handle: Handle) -> int:
         """Return when to stop retrying a release: by then the lease has expired anyway."""
-        return self._asking.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
+        return self._calls.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result
@@ -310,23 +313,23 @@ class Leases:
             ttl_ms = hold.covering_ms(now_us, wanted_ms)
         ttl_us = ttl_ms * 1_000
 
-        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
+        def answered(call: Call, answer: Answer, sent_us: int) -> bool:
             if must_retry(answer):
                 return False
-            if not answer[2] and ask.attempts > ask.refused_attempts + 1:
-                error = refusal(Status(answer[1]), answer[3:])
+            if not answer.final and call.attempts > call.refused_attempts + 1:
+                error = refusal_of(answer)
                 timed_out(OutcomeUnknown(f"the TTL may have changed, but a retry got {error}"))
                 return True
             handle.changes.remove(ttl_us)
-            if answer[1] == Status.NOT_HELD:
-                self.not_held(handle, answer, FORCING_IN_ANSWER)
-            elif answer[1] in (Status.OK, Status.HELD):
+            if answer.status == Status.NOT_HELD:
+                self.not_held(handle, answer)
+            elif isinstance(answer, LeaseTerms):
                 # HELD means that the revision did not match. Both carry the current one and TTL.
-                handle.learn(answer[3], answer[4] * 1_000)
-                if hold is not None and answer[4] == ttl_ms:
+                handle.learn(answer.rev, answer.ttl_ms * 1_000)
+                if hold is not None and answer.ttl_ms == ttl_ms:
                     hold.ttl_ms = wanted_ms
             handle.update_ttl()
-            if answer[1] == Status.OK:
+            if answer.status == Status.OK:
                 deadline = sent_us + handle.ttl_us - margin_us(handle.ttl_us)
                 handle.own_deadline_us = max(handle.own_deadline_us, deadline)
             ended(answer)
@@ -342,11 +345,11 @@ class Leases:
 
         def ended(result: Answer | RaftlockError) -> None:
             # Renew now, because the deadline may have been shortened.
-            handle.next_renew_us = self._asking.now_us
+            handle.next_renew_us = self._calls.now_us
             self._reschedule(handle)
             done(result)
 
-        self._asking.bounded(
+        self._calls.bounded(
             lambda i: (int(Op.CHANGE_TTL), i, handle.resource, handle.token, ttl_ms, handle.rev),
             answered,
             until_us,
@@ -393,6 +396,6 @@ class Leases:
         """Return the times at which `expire` or `renew_due` has work."""
         times = [self._session_alive_us(session) for session in self._living]
         own = [self._deadlines.next_us()]
-        if self._asking.connected:
+        if self._calls.connected:
             own.append(self._renewals.next_us())
         return times + [time for time in own if time is not None]

@@ -5,14 +5,15 @@ duplicate therefore cannot undo a later change.
 """
 
 from raftlock.client.core.handles import Handle
-from raftlock.client.core.leases import FORCING_IN_ANSWER, Leases
-from raftlock.client.core.retry import Answer, Call, Calls, Result, must_retry
+from raftlock.client.core.leases import Leases
+from raftlock.client.core.retry import Call, Calls, Result, must_retry
+from raftlock_wire.answers import Answer, MetadataSerial
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 
 def change_metadata(
-    asking: Calls,
+    calls: Calls,
     leases: Leases,
     handle: Handle,
     metadata: dict[str, str] | None,
@@ -22,24 +23,24 @@ def change_metadata(
     """Send a change. `done` gets an error or the response: HELD if a later change has replaced it."""
     serial = handle.serial = handle.serial + 1
 
-    def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
-        del ask, sent_us
+    def answered(_call: Call, answer: Answer, _sent_us: int) -> bool:
         nonlocal serial
         if must_retry(answer):
             return False
-        if answer[1] == Status.HELD and serial == handle.serial:
+        is_used = answer.status == Status.HELD
+        if is_used and isinstance(answer, MetadataSerial) and serial == handle.serial:
             # This is the handle's latest change, so another process has used the token.
-            serial = handle.serial = answer[3] + 1
+            serial = handle.serial = answer.serial + 1
             return False
-        if answer[1] == Status.NOT_HELD:
-            leases.not_held(handle, answer, FORCING_IN_ANSWER)
+        if answer.status == Status.NOT_HELD:
+            leases.not_held(handle, answer)
         done(answer)
         return True
 
-    asking.bounded(
+    calls.bounded(
         lambda i: (int(Op.CHANGE_METADATA), i, handle.resource, handle.token, serial, metadata),
         answered,
         until_us,
         done,
-        asking.now_us,
+        calls.now_us,
     )

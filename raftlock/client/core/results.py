@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
 
 from raftlock.client.core.handles import Handle
 from raftlock.client.errors import Deadlock, NotAcquired, Unavailable
@@ -37,9 +36,9 @@ class AcquireResult:
     """With `DEADLOCK`: the steps of the cycle, as in `Deadlock`."""
 
 
-def deadlocked(cycle: Iterable[Iterable[Any]], advice: str = "") -> AcquireResult:
+def deadlocked(cycle: Iterable[Wait], advice: str = "") -> AcquireResult:
     """Return the result for a cycle whose first step is the caller's."""
-    steps = tuple(Wait(*step) for step in cycle)
+    steps = tuple(cycle)
     return AcquireResult(
         status=Status.DEADLOCK,
         resource=steps[0].resource,

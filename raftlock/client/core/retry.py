@@ -9,7 +9,7 @@ bytes reach the socket, so a deadline that is counted from it is never too late.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import (
@@ -18,14 +18,19 @@ from raftlock.client.errors import (
     RaftlockError,
     TooManyRequests,
     Unavailable,
-    refusal,
+    refusal_of,
 )
+from raftlock_wire.answers import Answer, NoQuorum, Overloaded
 from raftlock_wire.messages import Op
+from raftlock_wire.reading import Array, id_of, read_answer
 from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
 
-type Request = tuple[Any, ...]
-type Answer = tuple[Any, ...]
+if TYPE_CHECKING:
+    from raftlock_wire import requests
+
+type Request = tuple[Any, ...] | requests.Request
+"""`(code, id, *fields)` or its typed record."""
 type Result = Callable[[Any], None]
 """A callback that is called once, with a value or a RaftlockError."""
 
@@ -80,25 +85,27 @@ class Call:
     request_id: int = 0
     """The ID of the attempt in flight, or 0."""
     sent_us: int = 0
+    code: int = 0
+    """The request code of the latest attempt, which tells how to read its answer."""
 
 
 def must_retry(answer: Answer) -> bool:
     """Return whether a response says only that this attempt was not served."""
-    status = Status(answer[1])
+    status = Status(answer.status)
     again = status in (Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED)
-    return not answer[2] and (again or not status.known)
+    return not answer.final and (again or not status.known)
 
 
-def failure(ask: Call, unknown: str) -> RaftlockError:
+def failure(call: Call, unknown: str) -> RaftlockError:
     """Return the error for a call that timed out. Its message is empty if nothing was sent."""
-    if ask.attempts > ask.refused_attempts:
+    if call.attempts > call.refused_attempts:
         return OutcomeUnknown(unknown)
-    return ask.over_rate or Unavailable(ask.why)
+    return call.over_rate or Unavailable(call.why)
 
 
-def rejection(ask: Call, error: RaftlockError) -> RaftlockError:
+def rejection(call: Call, error: RaftlockError) -> RaftlockError:
     """Return the error for a rejected API key. An earlier attempt may have taken effect."""
-    if ask.attempts > ask.refused_attempts:
+    if call.attempts > call.refused_attempts:
         return OutcomeUnknown(
             f"the outcome is unknown, because the API key or JWT was rejected during the request: {error}"
         )
@@ -110,7 +117,7 @@ class Calls:
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng
-        self._asks: dict[Call, None] = {}
+        self._calls: dict[Call, None] = {}
         self._due: Timers[Call] = Timers()
         """Each call's `_due_us`, kept current by `_reschedule`."""
         self._attempts: dict[int, Call] = {}
@@ -134,19 +141,19 @@ class Calls:
         """The time of the client's latest input."""
 
     def __len__(self) -> int:
-        return len(self._asks)
+        return len(self._calls)
 
-    def start(self, ask: Call, now_us: int) -> Call:
+    def start(self, call: Call, now_us: int) -> Call:
         """Start a call, and queue its first attempt if the connection is ready."""
-        ask.due_us = now_us
-        self._asks[ask] = None
-        self._send_if_due(ask, now_us)
-        self._reschedule(ask)
-        return ask
+        call.due_us = now_us
+        self._calls[call] = None
+        self._send_if_due(call, now_us)
+        self._reschedule(call)
+        return call
 
     def bounded(
         self,
-        build: Callable[[int], tuple[Any, ...]],
+        build: Callable[[int], Request],
         answered: Callable[[Call, Answer, int], bool],
         until_us: int,
         done: Result,
@@ -161,108 +168,112 @@ class Calls:
                 f"this client already has {REQUESTS_MAX} pending requests, the maximum"
             )
 
-        def timed_out(ask: Call) -> None:
-            done(failure(ask, "the request timed out, and may or may not have taken effect"))
+        def timed_out(call: Call) -> None:
+            done(failure(call, "the request timed out, and may or may not have taken effect"))
 
-        def rejected(ask: Call, error: RaftlockError) -> None:
-            self.finish(ask)
-            done(rejection(ask, error))
+        def rejected(call: Call, error: RaftlockError) -> None:
+            self.finish(call)
+            done(rejection(call, error))
 
         self.start(Call(build, answered, timed_out, until_us, on_rejected=rejected), now_us)
 
-    def finish(self, ask: Call) -> None:
+    def finish(self, call: Call) -> None:
         """End a call. Later responses to it are ignored."""
-        ask.over = True
-        self._asks.pop(ask, None)
-        self._due.drop(ask)
-        self._attempts.pop(ask.request_id, None)
-        ask.request_id = 0
+        call.over = True
+        self._calls.pop(call, None)
+        self._due.drop(call)
+        self._attempts.pop(call.request_id, None)
+        call.request_id = 0
 
-    def again(self, ask: Call, now_us: int) -> None:
+    def again(self, call: Call, now_us: int) -> None:
         """Abandon the attempt in flight, if any, and send another now."""
-        if not ask.over:
-            self._attempts.pop(ask.request_id, None)
-            ask.request_id = 0
-            ask.parked = False
-            ask.due_us = now_us
-            self._send_if_due(ask, now_us)
-            self._reschedule(ask)
+        if not call.over:
+            self._attempts.pop(call.request_id, None)
+            call.request_id = 0
+            call.parked = False
+            call.due_us = now_us
+            self._send_if_due(call, now_us)
+            self._reschedule(call)
 
-    def park(self, ask: Call) -> None:
+    def park(self, call: Call) -> None:
         """Stop retrying a call while it waits for an event."""
-        ask.parked = True
-        self._attempts.pop(ask.request_id, None)
-        ask.request_id = 0
-        self._reschedule(ask)
+        call.parked = True
+        self._attempts.pop(call.request_id, None)
+        call.request_id = 0
+        self._reschedule(call)
 
-    def _send_if_due(self, ask: Call, now_us: int) -> None:
-        if ask.request_id or ask.due_us > now_us or not self._can_send(ask):
+    def _send_if_due(self, call: Call, now_us: int) -> None:
+        if call.request_id or call.due_us > now_us or not self._can_send(call):
             return
         request_id = self._next_id
         self._next_id += 1
-        ask.request_id, ask.sent_us = request_id, now_us
-        if not ask.attempts:
-            ask.first_us = now_us
-        ask.attempts += 1
-        self._attempts[request_id] = ask
-        self.outbox.append(ask.build(request_id))
+        call.request_id, call.sent_us = request_id, now_us
+        if not call.attempts:
+            call.first_us = now_us
+        call.attempts += 1
+        self._attempts[request_id] = call
+        request = call.build(request_id)
+        call.code = request[0] if isinstance(request, tuple) else request.code
+        self.outbox.append(request)
 
-    def _can_send(self, ask: Call) -> bool:
+    def _can_send(self, call: Call) -> bool:
         """Return whether an attempt could be sent now."""
-        carried = not ask.session or ask.session in self._attached
-        return self.connected and not (ask.parked or self._holds_back) and carried
+        carried = not call.session or call.session in self._attached
+        return self.connected and not (call.parked or self._holds_back) and carried
 
-    def _due_us(self, ask: Call) -> int | None:
+    def _due_us(self, call: Call) -> int | None:
         """Return the earliest of the call's timeout, its attempt's timeout and its next retry."""
-        end_us = ask.until_us
+        end_us = call.until_us
         if self._holds_back:
             return end_us
-        if ask.request_id:
-            next_us = max(ask.sent_us, self._arriving_us) + self.attempt_timeout_us
-        elif self._can_send(ask):
-            next_us = ask.due_us
+        if call.request_id:
+            next_us = max(call.sent_us, self._arriving_us) + self.attempt_timeout_us
+        elif self._can_send(call):
+            next_us = call.due_us
         else:
             return end_us
         return next_us if end_us is None else min(next_us, end_us)
 
-    def _reschedule(self, ask: Call) -> None:
-        if not ask.over:
-            self._due.schedule(ask, self._due_us(ask))
+    def _reschedule(self, call: Call) -> None:
+        if not call.over:
+            self._due.schedule(call, self._due_us(call))
 
-    def answer(self, message: Answer, now_us: int) -> None:
-        """Pass a response to its call, unless that attempt was abandoned."""
-        ask = self._attempts.pop(message[0], None)
-        if ask is None or ask.over:
+    def answer(self, message: Array, now_us: int) -> None:
+        """Pass a response to its call, unless that attempt was abandoned. Raise BadFrame."""
+        call = self._attempts.get(id_of(message))
+        if call is None or call.over:
             return
-        ask.request_id, ask.over_rate = 0, None
-        self.round_trip_us = min(self.round_trip_us, now_us - ask.sent_us)
+        answer = read_answer(call.code, message)
+        del self._attempts[answer.id]
+        call.request_id, call.over_rate = 0, None
+        self.round_trip_us = min(self.round_trip_us, now_us - call.sent_us)
         if self.attempt_timeout_us > ATTEMPT_TIMEOUT_US:
-            self._expect_delay(now_us - ask.sent_us)
-        if ask.on_answer(ask, message, ask.sent_us):
-            self.finish(ask)
-        elif not ask.parked and not ask.request_id:
-            self._back_off(ask, message, now_us)
-            self._reschedule(ask)
+            self._expect_delay(now_us - call.sent_us)
+        if call.on_answer(call, answer, call.sent_us):
+            self.finish(call)
+        elif not call.parked and not call.request_id:
+            self._back_off(call, answer, now_us)
+            self._reschedule(call)
 
     def _expect_delay(self, delay_us: int) -> None:
         self.attempt_timeout_us = min(max(2 * delay_us, ATTEMPT_TIMEOUT_US), ATTEMPT_TIMEOUT_MAX_US)
-        for ask in self._attempts.values():
-            self._reschedule(ask)
+        for call in self._attempts.values():
+            self._reschedule(call)
 
-    def _back_off(self, ask: Call, message: Answer, now_us: int) -> None:
-        pause_us = ask.backoff_us
-        if message[1] == Status.OVERLOADED:
-            pause_us = max(pause_us, min(int(message[3]) * 1_000, BACKOFF_MAX_US))
-            error = refusal(Status.OVERLOADED, tuple(message[3:]))
-            ask.over_rate = error if isinstance(error, QuotaExceeded) else None
-        if message[1] in (Status.OVERLOADED, Status.NO_QUORUM):
-            ask.refused_attempts += 1
-            reason = explained(message[4]) if message[1] == Status.OVERLOADED else message[3]
-            ask.why = f"no node accepted the request in time: {Status(message[1]).name} ({reason})"
-        if ask.over_rate is not None:
-            ask.why = str(ask.over_rate)
-        ask.backoff_us = min(ask.backoff_us * 2, BACKOFF_MAX_US)
-        ask.due_us = now_us + self.jittered(pause_us)
+    def _back_off(self, call: Call, answer: Answer, now_us: int) -> None:
+        pause_us = call.backoff_us
+        if isinstance(answer, Overloaded):
+            pause_us = max(pause_us, min(answer.retry_after_ms * 1_000, BACKOFF_MAX_US))
+            error = refusal_of(answer)
+            call.over_rate = error if isinstance(error, QuotaExceeded) else None
+        if isinstance(answer, Overloaded | NoQuorum):
+            call.refused_attempts += 1
+            why = explained(answer.reason) if isinstance(answer, Overloaded) else answer.why
+            call.why = f"no node accepted the request in time: {Status(answer.status).name} ({why})"
+        if call.over_rate is not None:
+            call.why = str(call.over_rate)
+        call.backoff_us = min(call.backoff_us * 2, BACKOFF_MAX_US)
+        call.due_us = now_us + self.jittered(pause_us)
 
     def jittered(self, pause_us: int) -> int:
         """Scale a delay by 0.5 to 1.5, so that clients that failed together retry apart."""
@@ -278,18 +289,18 @@ class Calls:
     @property
     def unrepeated(self) -> dict[int, Call]:
         """The calls in flight that allow only one attempt, such as renewals, by request ID."""
-        return {request_id: ask for request_id, ask in self._attempts.items() if ask.once}
+        return {request_id: call for request_id, call in self._attempts.items() if call.once}
 
     @property
     def is_awaited(self) -> bool:
         """Whether any call has a caller, or a timeout. The others can linger for ever."""
-        return any(ask.until_us is not None or ask.on_rejected for ask in self._asks)
+        return any(call.until_us is not None or call.on_rejected for call in self._calls)
 
     def silence_us(self, now_us: int) -> int:
         """Return how long the node has been silent with an attempt in flight, or 0 if none is."""
         # The dict is in order of sending, so the first attempt is the oldest.
-        for ask in self._attempts.values():
-            return max(0, now_us - max(ask.sent_us, self._heard_us))
+        for call in self._attempts.values():
+            return max(0, now_us - max(call.sent_us, self._heard_us))
         return 0
 
     def probe(self) -> None:
@@ -314,14 +325,14 @@ class Calls:
         """Handle a new connection, which has no session attached yet."""
         self.connected = True
         self.round_trip_us = ATTEMPT_TIMEOUT_US
-        for ask in self._asks:
-            self._reschedule(ask)
+        for call in self._calls:
+            self._reschedule(call)
 
     def hold_back(self, *, holds: bool) -> None:
         """Stop or resume sending attempts before a move. Those in flight do not time out meanwhile."""
         self._holds_back = holds
-        for ask in self._asks:
-            self._reschedule(ask)
+        for call in self._calls:
+            self._reschedule(call)
 
     def attach(self, session: int) -> None:
         """Record that a session is attached, so that its calls can be sent."""
@@ -334,9 +345,9 @@ class Calls:
         self._reschedule_session(session)
 
     def _reschedule_session(self, session: int) -> None:
-        for ask in self._asks:
-            if ask.session == session:
-                self._reschedule(ask)
+        for call in self._calls:
+            if call.session == session:
+                self._reschedule(call)
 
     def lost_connection(self, now_us: int) -> None:
         """Handle a lost connection. Unanswered attempts are retried on the next one."""
@@ -345,51 +356,51 @@ class Calls:
         self._attached.clear()
         self.outbox.clear()
         self._attempts.clear()
-        for ask in self._asks:
-            self._unanswered(ask, now_us)
-            self._reschedule(ask)
+        for call in self._calls:
+            self._unanswered(call, now_us)
+            self._reschedule(call)
 
     def rejected(self, error: RaftlockError) -> None:
         """Handle a rejected API key. Renewals and releases go on, as it may become valid again."""
-        for ask in list(self._asks):
-            if ask.on_rejected is not None and not ask.over:
-                ask.on_rejected(ask, error)
+        for call in list(self._calls):
+            if call.on_rejected is not None and not call.over:
+                call.on_rejected(call, error)
 
     def expire_all(self, now_us: int) -> None:
         """Time out every call at the next `tick`."""
-        for ask in self._asks:
-            ask.until_us = now_us
-            self._reschedule(ask)
+        for call in self._calls:
+            call.until_us = now_us
+            self._reschedule(call)
 
     # Time
 
     def tick(self, now_us: int) -> None:
         """Time out attempts and calls, and send the attempts that are due."""
         timeout_us = self.attempt_timeout_us
-        for ask in self._due.take_due(now_us):
-            if ask.over:
+        for call in self._due.take_due(now_us):
+            if call.over:
                 continue
-            waited_us = now_us - max(ask.sent_us, self._arriving_us)
-            if ask.request_id and waited_us >= timeout_us:
+            waited_us = now_us - max(call.sent_us, self._arriving_us)
+            if call.request_id and waited_us >= timeout_us:
                 self._expect_delay(timeout_us)
-                self.silent = self.silent or self._heard_us <= ask.sent_us
-                self._attempts.pop(ask.request_id, None)
-                self._unanswered(ask, now_us)
-            if ask.until_us is not None and now_us >= ask.until_us:
-                self.finish(ask)
-                if ask.on_expired is not None:
-                    ask.on_expired(ask)
+                self.silent = self.silent or self._heard_us <= call.sent_us
+                self._attempts.pop(call.request_id, None)
+                self._unanswered(call, now_us)
+            if call.until_us is not None and now_us >= call.until_us:
+                self.finish(call)
+                if call.on_expired is not None:
+                    call.on_expired(call)
                 continue
-            self._send_if_due(ask, now_us)
-            self._reschedule(ask)
+            self._send_if_due(call, now_us)
+            self._reschedule(call)
 
     @staticmethod
-    def _unanswered(ask: Call, now_us: int) -> None:
+    def _unanswered(call: Call, now_us: int) -> None:
         """Make the next attempt due now, or expire the call if it allows only one."""
-        ask.request_id = 0
-        ask.due_us = now_us
-        if ask.once:
-            ask.until_us = now_us
+        call.request_id = 0
+        call.due_us = now_us
+        if call.once:
+            call.until_us = now_us
 
     def next_deadline_us(self) -> int | None:
         """Return when `tick` is next due, or None."""

@@ -12,14 +12,29 @@ from typing import Protocol
 
 from raftlock.client.core.handles import HandleState, margin_us
 from raftlock.client.core.leases import Leases
-from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls
+from raftlock.client.core.retry import NOT_ALLOWED, Call, Calls
 from raftlock.client.core.slots import Slots
-from raftlock.client.errors import RaftlockError, refusal
+from raftlock.client.errors import RaftlockError, refusal_of
+from raftlock_wire.answers import (
+    Answer,
+    DeadlockEvent,
+    GrantedEvent,
+    LockEvent,
+    LockPage,
+    Pushed,
+    RoutesLost,
+    SessionAlive,
+    SessionEndedEvent,
+    SessionEvent,
+    SessionOpened,
+    TimeoutEvent,
+)
 from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import Event, GrantState, ListBy, Op
 from raftlock_wire.status import Status
 
-_EVENTS = frozenset(Event)
+type WaitEvent = GrantedEvent | TimeoutEvent | DeadlockEvent
+"""The end of an acquire's wait."""
 
 
 class PendingAcquire(Protocol):
@@ -27,11 +42,11 @@ class PendingAcquire(Protocol):
 
     n: int
 
-    def event(self, event: Answer, now_us: int) -> None: ...
+    def event(self, event: WaitEvent, now_us: int) -> None: ...
 
     def give_up(self, now_us: int) -> None: ...
 
-    def ask_again(self, now_us: int) -> None: ...
+    def resend(self, now_us: int) -> None: ...
 
     def session_timed_out(self, now_us: int) -> None: ...
 
@@ -74,7 +89,7 @@ class Sessions:
 
     def __init__(
         self,
-        asking: Calls,
+        calls: Calls,
         *,
         nonces: Callable[[], bytes],
         ttl_ms: int,
@@ -82,12 +97,12 @@ class Sessions:
         refused: Callable[[RaftlockError], None],
     ) -> None:
         """`opened` or `refused` is called with the outcome of opening a session."""
-        self._asking = asking
+        self._calls = calls
         self._nonces = nonces
         self._ttl_ms = ttl_ms
         self._opened = opened
         self._refused = refused
-        self.leases = Leases(asking, session_ttl_ms=ttl_ms, session_alive_us=self._alive_us)
+        self.leases = Leases(calls, session_ttl_ms=ttl_ms, session_alive_us=self._alive_us)
         self.current: SessionView | None = None
         self._dying: dict[SessionView, None] = {}
 
@@ -126,31 +141,31 @@ class Sessions:
         session = SessionView(nonce=self._nonces())
         self.current = session
 
-        def opened(ask: Call, answer: Answer, sent_us: int) -> bool:
+        def opened(call: Call, answer: Answer, sent_us: int) -> bool:
             if session is not self.current:
                 return True
-            if answer[1] != Status.OK:
+            if not isinstance(answer, SessionOpened):
                 # Give up on these even if they are not final. A session that an earlier attempt
                 # opened holds nothing, and will expire.
-                over = answer[2] or answer[1] in NOT_ALLOWED or answer[1] == Status.QUOTA_EXCEEDED
+                over = answer.final or answer.status in (*NOT_ALLOWED, Status.QUOTA_EXCEEDED)
                 if over:
                     self.current = None
-                    self._refused(refusal(Status(answer[1]), tuple(answer[3:])))
-                return bool(over)
-            ttl_us = answer[4] * 1_000
-            session.session_id = answer[3]
+                    self._refused(refusal_of(answer))
+                return over
+            ttl_us = answer.ttl_ms * 1_000
+            session.session_id = answer.session
             # Count from the first attempt: a retry gets the recorded outcome and does not extend
             # the session.
-            session.alive_us = ask.first_us + ttl_us - margin_us(ttl_us)
+            session.alive_us = call.first_us + ttl_us - margin_us(ttl_us)
             session.state = SessionState.OPEN
             session.next_keep_alive_us = sent_us + ttl_us // 3
-            if ask.attempts > 1:
+            if call.attempts > 1:
                 session.next_keep_alive_us = sent_us
-            self._asking.attach(session.session_id)
+            self._calls.attach(session.session_id)
             self._opened(session)
             return True
 
-        session.opening = self._asking.start(
+        session.opening = self._calls.start(
             Call(lambda i: (int(Op.OPEN_SESSION), i, session.nonce, self._ttl_ms), opened), now_us
         )
         return session
@@ -158,50 +173,48 @@ class Sessions:
     def _attach(self, session: SessionView, now_us: int) -> None:
         """Attach a session to the connection."""
         if session.attaching is not None:
-            self._asking.finish(session.attaching)
+            self._calls.finish(session.attaching)
 
-        def attached(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if not answer[2]:
+        def attached(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            if not answer.final:
                 return False
             session.attaching = None
-            if answer[1] == Status.OK:
-                self._note_count(session, answer[5])
-                self._asking.attach(session.session_id)
+            if isinstance(answer, SessionOpened):
+                self._note_count(session, answer.count)
+                self._calls.attach(session.session_id)
                 # Send a keep-alive now: its count reveals events missed while disconnected (R6).
-                session.next_keep_alive_us = self._asking.now_us
+                session.next_keep_alive_us = self._calls.now_us
             else:
                 self.over(session, expired=True)
             return True
 
         nonce, session_id = session.nonce, session.session_id
         session.attaching = Call(lambda i: (int(Op.ATTACH), i, session_id, nonce), attached)
-        self._asking.start(session.attaching, now_us)
+        self._calls.start(session.attaching, now_us)
 
     def attach_again(self, session: SessionView) -> None:
         """Reattach a session that the node says is not attached to this connection."""
-        self._asking.detach(session.session_id)
-        if session.attaching is None and self._asking.connected:
-            self._attach(session, self._asking.now_us)
+        self._calls.detach(session.session_id)
+        if session.attaching is None and self._calls.connected:
+            self._attach(session, self._calls.now_us)
 
     def _keep_alive(self, session: SessionView, now_us: int) -> None:
         ttl_us = self._ttl_ms * 1_000
 
-        def kept(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask
-            if not answer[2]:
-                if answer[1] == Status.BAD_REQUEST:
+        def kept(_call: Call, answer: Answer, sent_us: int) -> bool:
+            if not answer.final:
+                if answer.status == Status.BAD_REQUEST:
                     self.attach_again(session)
                 return False
             session.keeping = None
-            if answer[1] != Status.OK:
+            if not isinstance(answer, SessionAlive):
                 self.over(session, expired=True)
                 return True
-            self._note_count(session, answer[3])
+            self._note_count(session, answer.count)
             alive_us = sent_us + ttl_us - margin_us(ttl_us)
-            if answer[3] != session.seen:
+            if answer.count != session.seen:
                 # An event was missed. List the session's locks before extending them (L9).
-                self._resync(session, answer[3], alive_us)
+                self._resync(session, answer.count, alive_us)
             else:
                 session.alive_us = max(session.alive_us, alive_us)
             session.next_keep_alive_us = sent_us + ttl_us // 3
@@ -213,7 +226,7 @@ class Sessions:
         session.keeping = Call(
             lambda i: (int(Op.KEEP_ALIVE), i, session_id), kept, session=session_id
         )
-        self._asking.start(session.keeping, now_us)
+        self._calls.start(session.keeping, now_us)
 
     def over(self, session: SessionView, *, expired: bool, gone: bool = False) -> None:
         """End a session locally. Its locks are lost, and it creates no more handles.
@@ -222,12 +235,12 @@ class Sessions:
         and the server may still grant its acquires, so these are cancelled and the session is
         closed (L11). `gone` means that its whole cluster was replaced.
         """
-        now_us = self._asking.now_us
+        now_us = self._calls.now_us
         if session is self.current:
             self.current = None
             self._dying[session] = None
             if session.keeping is not None:
-                self._asking.finish(session.keeping)
+                self._calls.finish(session.keeping)
                 session.keeping = None
             for handle in self.leases.of_session(session.session_id):
                 if not handle.frozen:
@@ -244,28 +257,26 @@ class Sessions:
         if expired:
             self._dying.pop(session, None)
             if session.closing is not None:
-                self._asking.finish(session.closing)
+                self._calls.finish(session.closing)
 
     def _close(self, session: SessionView) -> None:
         session_id = session.session_id
 
-        def closed(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if answer[2]:
+        def closed(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            if answer.final:
                 self.over(session, expired=True)
-            elif answer[1] == Status.BAD_REQUEST:
+            elif answer.status == Status.BAD_REQUEST:
                 self.attach_again(session)
-            return bool(answer[2])
+            return answer.final
 
         session.closing = Call(
             lambda i: (int(Op.CLOSE_SESSION), i, session_id), closed, session=session_id
         )
-        self._asking.start(session.closing, self._asking.now_us)
+        self._calls.start(session.closing, self._calls.now_us)
 
     @staticmethod
-    def _note_count(session: SessionView, count: int | None) -> None:
-        if count is not None:
-            session.hi = max(session.hi, count)
+    def _note_count(session: SessionView, count: int) -> None:
+        session.hi = max(session.hi, count)
 
     def _resync(self, session: SessionView, count: int, alive_us: int) -> None:
         """List the session's locks. A handle that was held beforehand and is not listed is lost."""
@@ -291,85 +302,62 @@ class Sessions:
                 if handle.state is not HandleState.RELEASED
                 and found.get(handle.token, GrantState.ENDING) == GrantState.ENDING
             ]
-            self.leases.explain(forced, self._asking.now_us)
+            self.leases.explain(forced, self._calls.now_us)
             # The missed event may concern a lock with its own lease, which this list does not
             # settle. A renewal does.
             self.leases.renew_soon(session.session_id)
             for acquire in session.slots.acquires:
-                acquire.ask_again(self._asking.now_us)
+                acquire.resend(self._calls.now_us)
             session.seen = max(session.seen, count)
             session.alive_us = max(session.alive_us, alive_us)
 
         def page(cursor: str) -> None:
-            def listed(ask: Call, answer: Answer, sent_us: int) -> bool:
-                del ask, sent_us
-                if not answer[2]:
-                    return False
-                for info in answer[4]:
-                    if info[2]:
-                        found[info[2]] = info[1]
-                if answer[5]:
-                    page(answer[5])
-                else:
-                    done()
-                return True
+            fields = (int(ListBy.SESSION), session.session_id, cursor, LIST_PAGE_MAX, False)
+            call = Call(lambda i: (int(Op.LIST), i, *fields), listed, timed_out, session.alive_us)
+            call.session = session.session_id
+            self._calls.start(call, self._calls.now_us)
 
-            def timed_out(ask: Call) -> None:
-                del ask
-                session.resyncing = False
+        def listed(_call: Call, answer: Answer, _sent_us: int) -> bool:
+            if not (answer.final and isinstance(answer, LockPage)):
+                return False
+            found.update((info.token, info.state) for info in answer.locks if info.token)
+            if answer.cursor:
+                page(answer.cursor)
+            else:
+                done()
+            return True
 
-            session_id = session.session_id
-            self._asking.start(
-                Call(
-                    lambda i: (
-                        int(Op.LIST),
-                        i,
-                        int(ListBy.SESSION),
-                        session_id,
-                        cursor,
-                        LIST_PAGE_MAX,
-                        False,
-                    ),
-                    listed,
-                    timed_out,
-                    until_us=session.alive_us,
-                    session=session_id,
-                ),
-                self._asking.now_us,
-            )
+        def timed_out(_call: Call) -> None:
+            session.resyncing = False
 
         page("")
 
-    def event(self, event: Answer, now_us: int) -> None:
-        if event[1] not in _EVENTS:
-            # An event of a newer server. If it is counted, the next keep-alive finds the gap.
+    def event(self, event: Pushed, now_us: int) -> None:
+        """Handle an event. If an unknown one is counted, the next keep-alive finds the gap."""
+        if (session := self.open) is None:
             return
-        session = self.current
-        if event[1] == Event.ROUTES_LOST:
-            if session is not None and session.state is SessionState.OPEN:
-                session.next_keep_alive_us = now_us
-            return
-        if event[1] == Event.GOODBYE or session is None or event[2] != session.session_id:
-            return
-        if event[1] == Event.SESSION_ENDED:
+        if isinstance(event, RoutesLost):
+            session.next_keep_alive_us = now_us
+        elif isinstance(event, SessionEvent) and event.session == session.session_id:
+            self._session_event(session, event, now_us)
+
+    def _session_event(self, session: SessionView, event: SessionEvent, now_us: int) -> None:
+        if isinstance(event, SessionEndedEvent):
             self.over(session, expired=True)
             return
-        count = event[3]
-        self._note_count(session, count)
-        if count == session.seen + 1:
-            session.seen = count
+        self._note_count(session, event.count)
+        if event.count == session.seen + 1:
+            session.seen = event.count
         else:
             # A gap or a duplicate. A keep-alive's count tells which (L9).
             session.next_keep_alive_us = now_us
-        if event[1] in (Event.OFFERED, Event.TIMEOUT, Event.DEADLOCK):
-            acquire = session.slots.get(event[4])
-            if acquire is not None and acquire.n == event[5]:
+        if isinstance(event, GrantedEvent | TimeoutEvent | DeadlockEvent):
+            acquire = session.slots.get(event.slot)
+            if acquire is not None and acquire.n == event.n:
                 acquire.event(event, now_us)
-            return
-        handle = self.leases.of_token(event[5])
-        if handle is not None:
-            handle.learn_forcing(event, 6)
-            if event[1] == Event.CUT:
+        elif isinstance(event, LockEvent) and (handle := self.leases.of_token(event.token)):
+            handle.learn_forcing(event)
+            if event.code == Event.CUT:
                 self.leases.freeze(handle)
             else:
                 self.leases.lose(handle, "it was taken away", release_owed=False)
@@ -379,7 +367,7 @@ class Sessions:
         session, was_open, self.current = self.current, self.open, None
         if session is not None and was_open is not None:
             if session.keeping is not None:
-                self._asking.finish(session.keeping)
+                self._calls.finish(session.keeping)
             self._dying[session] = None
             self._close(session)
 

@@ -10,12 +10,13 @@ from functools import partial
 
 from raftlock.client.core.changes import Change, change_of
 from raftlock.client.core.core import ClientSession
-from raftlock.client.core.retry import Answer, Call, Request, Rng
-from raftlock.client.errors import RaftlockError, Unavailable, refusal
+from raftlock.client.core.retry import Call, Request, Rng
+from raftlock.client.errors import RaftlockError, Unavailable, refusal, refusal_of
 from raftlock_wire import limits
-from raftlock_wire.messages import Event, Op
+from raftlock_wire.answers import Answer, Pushed, QuotaExceeded, WatchedEvent, WatchEndedEvent
+from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-from raftlock_wire.watching import Cursor, Watched, WatchEnd, WatchReader
+from raftlock_wire.watching import Cursor, WatchEnd, WatchReader
 
 BACKLOG_MAX = 1_000
 """With this many changes waiting for its reader, a watch asks for no more.
@@ -82,7 +83,7 @@ class Subscription(Changes):
         self.ack_due = False
         self.reader = WatchReader(cursor)
 
-    def add(self, event: Watched, cluster_id: str) -> None:
+    def add(self, event: WatchedEvent, cluster_id: str) -> None:
         """Queue an event's changes."""
         changes = [change_of(each, cluster_id) for each in self.reader.read(event, cluster_id)]
         self.ack_due |= bool(event.changes)
@@ -92,7 +93,7 @@ class Subscription(Changes):
 class WatchSession(ClientSession):
     """A client that only watches. It is driven like any other, but never opens a session.
 
-    When `asking.silent` is set after a `tick`, the driver must connect to another node.
+    When `calls.silent` is set after a `tick`, the driver must connect to another node.
     """
 
     def __init__(self, rng: Rng) -> None:
@@ -114,13 +115,13 @@ class WatchSession(ClientSession):
 
     def watch(self, watch: Subscription, now_us: int, until_us: int | None = None) -> None:
         """Start a watch. It fails unless a node accepts it by `until_us`, and then resumes for ever."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         self.subscriptions[watch] = None
         self._open(watch, until_us)
 
     def advance(self, watch: Subscription, now_us: int) -> None:
         """Ask for more changes, or resume on this connection, if the backlog has room."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         if watch.over or len(watch.backlog) >= BACKLOG_MAX:
             return
         if watch.ack_due:
@@ -131,11 +132,11 @@ class WatchSession(ClientSession):
 
     def unwatch(self, watch: Subscription, now_us: int, error: RaftlockError | None = None) -> None:
         """End a watch. Its backlog can still be taken."""
-        self.asking.now_us = now_us
+        self.calls.now_us = now_us
         if watch.over:
             return
         if watch.opening is not None:
-            self.asking.finish(watch.opening)
+            self.calls.finish(watch.opening)
         if watch.number:
             self._acknowledge(watch.number, more=False)
         self._forget_attempt(watch)
@@ -153,7 +154,7 @@ class WatchSession(ClientSession):
             until_us,
             on_rejected=lambda _, error: self.unwatch(watch, self.now_us, error),
         )
-        self.asking.start(watch.opening, self.now_us)
+        self.calls.start(watch.opening, self.now_us)
 
     def _attempt(self, watch: Subscription, request_id: int) -> Request:
         self._forget_attempt(watch)
@@ -168,7 +169,7 @@ class WatchSession(ClientSession):
         watch.number, watch.is_open, watch.ack_due = 0, False, False
 
     def _answered(self, watch: Subscription, call: Call, answer: Answer, _sent_us: int) -> bool:
-        status, details = Status(answer[1]), tuple(answer[3:])
+        status = Status(answer.status)
         if status is Status.OK:
             watch.opening, watch.is_open = None, True
             self._leave_us = self.now_us + SILENCE_US
@@ -176,43 +177,33 @@ class WatchSession(ClientSession):
         self._forget_attempt(watch)
         if status is Status.OVERLOADED:
             return False
-        if status is Status.QUOTA_EXCEEDED and details[:1] == ("watches",):
-            call.why = f"the node already serves {details[1]} watches, the maximum"
+        if isinstance(answer, QuotaExceeded) and answer.quota == "watches":
+            call.why = f"the node already serves {answer.limit} watches, the maximum"
         elif status is not Status.NO_QUORUM:
-            self.unwatch(watch, self.now_us, refusal(status, details))
+            self.unwatch(watch, self.now_us, refusal_of(answer))
             return True
-        self._leave_by(self.now_us + self.asking.jittered(LEAVE_AFTER_US))
+        self._leave_by(self.now_us + self.calls.jittered(LEAVE_AFTER_US))
         return False
 
     def _acknowledge(self, number: int, *, more: bool) -> None:
         # Once, because the number means nothing on another connection.
         call = Call(lambda i: (int(Op.WATCH_ACK), i, number, more), lambda *_: True, once=True)
-        self.asking.start(call, self.now_us)
+        self.calls.start(call, self.now_us)
 
     # The connection
 
-    def received(self, leader_id: int, messages: list[Answer], now_us: int) -> None:
-        """Handle the messages of one frame."""
-        for message in messages:
-            if message[0] == 0 and message[1] in (Event.WATCHED, Event.WATCH_ENDED):
-                self.asking.heard(now_us)
-                self.asking.now_us, self.leader_id = now_us, leader_id
-                self._event(message)
-            else:
-                super().received(leader_id, [message], now_us)
-
-    def _event(self, message: Answer) -> None:
-        watch = self._by_number.get(message[2])
-        if message[1] == Event.WATCH_ENDED:
-            if watch is not None:
-                self._ended(watch, *message[3:5])
-        elif watch is None:
-            # The node may have opened an attempt that timed out here.
-            self._acknowledge(message[2], more=False)
-        else:
-            self._leave_us = self.now_us + SILENCE_US
-            watch.add(Watched.from_event(message), self.cluster_id)
-            self.advance(watch, self.now_us)
+    def event(self, event: Pushed, now_us: int) -> None:
+        """Handle the events of watches. Without a session, no other matters."""
+        if isinstance(event, WatchEndedEvent) and event.watch in self._by_number:
+            self._ended(self._by_number[event.watch], event.cause, event.why)
+        elif isinstance(event, WatchedEvent):
+            if (watch := self._by_number.get(event.watch)) is None:
+                # The node may have opened an attempt that timed out here.
+                self._acknowledge(event.watch, more=False)
+                return
+            self._leave_us = now_us + SILENCE_US
+            watch.add(event, self.cluster_id)
+            self.advance(watch, now_us)
 
     def _ended(self, watch: Subscription, cause: str, why: str) -> None:
         self._forget_attempt(watch)
@@ -240,7 +231,7 @@ class WatchSession(ClientSession):
         super().tick(now_us)
         if self._leave_us is not None and now_us >= self._leave_us:
             self._leave_us = None
-            self.asking.silent = True
+            self.calls.silent = True
 
     def next_deadline_us(self) -> int | None:
         """Return when `tick` is next due, or None."""

@@ -9,7 +9,6 @@ from raftlock.client.clock import client_now_us
 from raftlock.client.core.acquire import Acquire, by_strictness
 from raftlock.client.core.handles import Handle
 from raftlock.client.core.results import AcquireResult
-from raftlock.client.deferred import values
 from raftlock.client.errors import (
     OutcomeUnknown,
     RaftlockError,
@@ -122,8 +121,7 @@ class Acquiring(Queries):
         with contextlib.suppress(TimeoutError, RaftlockError):
             async with asyncio.timeout(HOLDER_TIMEOUT_S):
                 for resource, _, _ in by_strictness(wanted.claims):
-                    if (found := await self._oldest_holder(resource)) is not None:
-                        info = values.lock_info(found)
+                    if (info := await self._oldest_holder(resource)) is not None:
                         return replace(
                             result, resource=resource, holder=info.owner, holder_token=info.token
                         )

@@ -4,25 +4,28 @@ import asyncio
 import contextlib
 import socket
 import ssl
-from collections.abc import Callable, Iterator
-from typing import Any, cast
+from collections.abc import Callable, Iterator, Sequence
+from typing import cast
+
+from msgspec import ValidationError, convert
 
 from raftlock.client.arguments import host_and_port
-from raftlock.client.core.core import ClientSession
+from raftlock.client.core.core import HELLO_ID, ClientSession
+from raftlock.client.core.retry import Request
 from raftlock.client.deferred import values
-from raftlock.client.errors import Unavailable, refusal
+from raftlock.client.errors import Unavailable, refusal_of
 from raftlock.transport.dialer import Dialer
 from raftlock.transport.tls import why_of
 from raftlock_wire import limits
-from raftlock_wire.codec import pack, unpack
+from raftlock_wire.answers import Answer, Goodbye, NamedValues, Welcome
 from raftlock_wire.errors import WireError
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
+from raftlock_wire.reading import details_of, id_of, read_answer, read_event, read_frame
 from raftlock_wire.status import Status
 
 CONNECT_TIMEOUT_S = 2.0
 ANSWER_SIZE_MAX = 64 << 20
-HELLO_COUNT_MIN = 8
-"""The least number of fields in the response to an accepted hello."""
 NO_CLIENT_PORT = "this is not a raftlock client port"
 """The error for a reply that is no frame. An HTTP server's "HTTP" reads as a huge frame size."""
 CLOSED = "it closed the connection (check that this is the client port, 7401 by default, and whether it requires TLS or a client certificate)"
@@ -34,12 +37,13 @@ def why_unreached(error: OSError) -> str:
     return CLOSED if isinstance(error, ConnectionResetError | BrokenPipeError) else why_of(error)
 
 
-def check_hello(answer: tuple[Any, ...]) -> None:
-    """Raise Unauthenticated for a rejected API key, and Unavailable for any other refusal."""
-    if answer[1] == Status.UNAUTHENTICATED:
-        raise refusal(Status.UNAUTHENTICATED, tuple(answer[3:]))
-    if answer[1] != Status.OK:
-        raise Unavailable(f"it refused the handshake: {': '.join(map(str, answer[3:]))}")
+def check_hello(answer: Answer) -> Welcome:
+    """Return an accepted hello's answer. Raise Unauthenticated for a rejected API key, or Unavailable."""
+    if isinstance(answer, Welcome):
+        return answer
+    if answer.status == Status.UNAUTHENTICATED:
+        raise refusal_of(answer)
+    raise Unavailable(f"it refused the handshake: {': '.join(map(str, details_of(answer)))}")
 
 
 class Connection(asyncio.Protocol):
@@ -59,7 +63,7 @@ class Connection(asyncio.Protocol):
         self._greeting = ClientSession.hello("raftlock-python", access_key, cluster_id)
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
-        self.hello: asyncio.Future[tuple[Any, ...]] = loop.create_future()
+        self.hello: asyncio.Future[Answer] = loop.create_future()
         self.lost: asyncio.Future[None] = loop.create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -116,14 +120,16 @@ class Connection(asyncio.Protocol):
             try:
                 self.received(payload)
             except WireError:
-                self.close()
+                # What follows a malformed frame is not to be trusted either.
+                self.received = lambda _: None
+                self.abort()
             return
         try:
             self.hello.set_result(_hello_answer(payload))
         except Unavailable as error:
             self.hello.set_exception(error)
 
-    def send(self, messages: list[tuple[Any, ...]]) -> None:
+    def send(self, messages: Sequence[Request]) -> None:
         """Send messages. If the connection is lost they are dropped, and the core retries."""
         # uvloop raises on a write after the connection is lost but before `connection_lost`.
         if self._transport is not None and not self._transport.is_closing():
@@ -144,25 +150,25 @@ class Connection(asyncio.Protocol):
             self.hello.exception()
 
 
-def _messages(payload: bytes) -> tuple[tuple[Any, ...], ...]:
-    """Decode a frame from an unverified peer. Raise Unavailable if it is not from a client port."""
+def answer_in(payload: bytes, code: int, request_id: int) -> Answer | Goodbye | None:
+    """Return a frame's answer to a request, or an earlier GOODBYE. Raise Unavailable if it is malformed."""
     try:
-        frame = unpack(payload)
+        for message in read_frame(payload, trusted=False)[1]:
+            if id_of(message) == request_id:
+                return read_answer(code, message)
+            if not id_of(message) and isinstance(event := read_event(message), Goodbye):
+                return event
     except WireError as error:
         raise Unavailable(NO_CLIENT_PORT) from error
-    messages = frame[1:] if type(frame) is tuple else ()
-    # The shortest message is a refusal: [id, status, final].
-    if not messages or any(type(m) is not tuple or len(m) < 3 for m in messages):
-        raise Unavailable(NO_CLIENT_PORT)
-    return messages
+    return None
 
 
-def _hello_answer(payload: bytes) -> tuple[Any, ...]:
+def _hello_answer(payload: bytes) -> Answer:
     """Return the response to the hello. Raise Unavailable for a GOODBYE or anything malformed."""
-    answer = _messages(payload)[0]
-    if answer[0] == 0 and len(answer) > 3:
-        raise Unavailable(f"the node closed the connection: {answer[3]}")
-    if answer[1] == Status.OK and len(answer) < HELLO_COUNT_MIN:
+    answer = answer_in(payload, Op.HELLO, HELLO_ID)
+    if isinstance(answer, Goodbye):
+        raise Unavailable(f"the node closed the connection: {answer.text}")
+    if answer is None:
         raise Unavailable(NO_CLIENT_PORT)
     return answer
 
@@ -202,23 +208,23 @@ async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> v
             size = int.from_bytes(await reader.readexactly(limits.FRAME_HEADER_SIZE), "big")
             if size > ANSWER_SIZE_MAX:
                 raise Unavailable(NO_CLIENT_PORT)
-            for message in _messages(await reader.readexactly(size)):
-                if message[0] == 0:
-                    raise Unavailable(str(message[3]))
-                if message[0] == 2 and message[1] != Status.OK:
-                    raise Unavailable(f"it refused the status request: {Status(message[1]).name}")
-                if message[0] == 2:
-                    return values.node_status(message[3])
+            match answer_in(await reader.readexactly(size), Op.NODE_STATUS, 2):
+                case NamedValues(values=found):
+                    return convert(found, values.NodeStatus)
+                case Goodbye(text=text):
+                    raise Unavailable(text)
+                case Answer(status=status):
+                    raise Unavailable(f"it refused the status request: {Status(status).name}")
     except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:
         raise Unavailable(f"{address}: {CLOSED}") from error
-    except Unavailable as error:
+    except (Unavailable, ValidationError) as error:
         raise Unavailable(f"{address}: {error}") from error
     finally:
         # Abort, because the caller's loop may stop before a graceful close could finish.
         cast("asyncio.Transport", transport).abort()
 
 
-def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:
+def frames(messages: Sequence[Request]) -> Iterator[bytes]:
     """Yield the messages as frames, halving any batch that exceeds a frame's count or size limit."""
     if len(messages) <= limits.FRAME_MESSAGES_MAX:
         frame = framed(messages)
@@ -230,7 +236,7 @@ def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:
     yield from frames(messages[half:])
 
 
-def framed(messages: list[tuple[Any, ...]]) -> bytes:
+def framed(messages: Sequence[Request]) -> bytes:
     """Encode messages as one frame."""
-    payload = pack(messages)
+    payload = pack_own(messages)
     return len(payload).to_bytes(limits.FRAME_HEADER_SIZE, "big") + payload

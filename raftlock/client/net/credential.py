@@ -7,11 +7,11 @@ good: a failover must not wait for an identity provider.
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 from raftlock.client.access_keys import AccessKey, checked
 from raftlock.client.clock import client_now_us
 from raftlock.transport.threads import in_thread
+from raftlock_wire.answers import Welcome
 from raftlock_wire.messages import TOKEN_EXPIRES_IN
 
 THREAD_NAME = "raftlock-token"
@@ -20,13 +20,11 @@ ASK_PAUSE_S = 0.5
 ASK_WAIT_S = 1.0
 """After this long, a connection is attempted with the previous token, while the call continues."""
 ASK_TIMEOUT_S = 30.0
-_BOUNDS = 7
-"""Their position in the answer to a hello."""
 
 
-def lifetime_s(hello_answer: tuple[Any, ...]) -> float:
+def lifetime_s(welcome: Welcome) -> float:
     """Return how long the node will accept the credential of a hello, by its own clock."""
-    return float(hello_answer[_BOUNDS].get(TOKEN_EXPIRES_IN, math.inf)) / 1_000
+    return float(welcome.limits.get(TOKEN_EXPIRES_IN, math.inf)) / 1_000
 
 
 def _now_s() -> float:
@@ -87,11 +85,11 @@ class Credential:
             if self._latest is not None and self._latest != self._key:
                 return self._latest
 
-    def accepted(self, key: str | None, hello_answer: tuple[Any, ...]) -> None:
+    def accepted(self, key: str | None, welcome: Welcome) -> None:
         """Record that a node has accepted a key."""
         self._key, self._is_accepted = key, True
         if self._source is not None:
-            self._good_until_s = _now_s() + lifetime_s(hello_answer)
+            self._good_until_s = _now_s() + lifetime_s(welcome)
 
     def rejected(self) -> bool:
         """Record that a node has rejected the key. Return whether it may merely be out of date."""

@@ -16,17 +16,23 @@ from typing import Any
 
 from raftlock.client.access_keys import KeyFile, key_now
 from raftlock.client.arguments import host_and_port
-from raftlock.client.core.core import ClientSession
+from raftlock.client.core.core import HELLO_ID, ClientSession
 from raftlock.client.core.retry import BACKOFF_MAX_US, BACKOFF_MIN_US
-from raftlock.client.errors import Unauthenticated, Unavailable, refusal
-from raftlock.client.net.connection import ANSWER_SIZE_MAX, CONNECT_TIMEOUT_S, check_hello, framed
+from raftlock.client.errors import Unauthenticated, Unavailable, refusal_of
+from raftlock.client.net.connection import (
+    ANSWER_SIZE_MAX,
+    CONNECT_TIMEOUT_S,
+    answer_in,
+    check_hello,
+    framed,
+)
 from raftlock.client.net.credential import lifetime_s
 from raftlock.client.records import AuditPage, AuditQuestion, audit_page, audit_request
 from raftlock.transport.blocking import addresses_of, connect
-from raftlock_wire import limits
-from raftlock_wire.codec import unpack
-from raftlock_wire.errors import BadFrame
-from raftlock_wire.shards import ShardMap, shard_map
+from raftlock_wire import answers, limits
+from raftlock_wire.messages import Op
+from raftlock_wire.reading import shard_map
+from raftlock_wire.shards import ShardMap
 from raftlock_wire.status import Status
 
 _RETRY = frozenset({int(Status.NO_QUORUM), int(Status.OVERLOADED), int(Status.UNKNOWN)})
@@ -97,15 +103,15 @@ class NodePages:
                 if self._sent != build(self._sent[1]):
                     self._send(build(self._next_id), until)
                 request_id, self._sent = self._sent[1], (0, 0)
-                answer = self._answer(request_id, until)
-                if answer[1] == Status.OK:
+                answer = self._answer(Op.AUDIT_READ, request_id, until)
+                if isinstance(answer, answers.AuditPage):
                     page = audit_page(answer)
                     if not page.complete:
                         at = {"from_index": page.next_index, "from_position": page.next_position}
                         self._send_ahead(request_from(**at)(self._next_id), until)
                     return page
-                if answer[1] not in _RETRY or time.monotonic() + backoff_s >= until:
-                    raise refusal(Status(answer[1]), tuple(answer[3:]))
+                if answer.status not in _RETRY or time.monotonic() + backoff_s >= until:
+                    raise refusal_of(answer)
                 # Jitter keeps clients that were refused together from retrying together.
                 time.sleep(backoff_s * (0.5 + random.random()))
                 backoff_s = min(2 * backoff_s, BACKOFF_MAX_US / 1e6)
@@ -114,7 +120,7 @@ class NodePages:
     def _closing_on_error(self) -> Iterator[None]:
         try:
             yield
-        except (OSError, BadFrame, Unavailable) as error:
+        except (OSError, Unavailable) as error:
             self.close()
             raise Unavailable(f"{self.address}: {error}") from error
         except Unauthenticated:
@@ -153,25 +159,21 @@ class NodePages:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         hello = ClientSession.hello("raftlock-records", key_now(self._access_key), self._cluster_id)
         self._socket.sendall(framed([hello]))
-        check_hello(answer := self._answer(hello[1], until))
-        self._reconnect_at = time.monotonic() + lifetime_s(answer) / 2
-        self._shard_map = shard_map(answer)
+        welcome = check_hello(self._answer(Op.HELLO, HELLO_ID, until))
+        self._reconnect_at = time.monotonic() + lifetime_s(welcome) / 2
+        self._shard_map = shard_map(welcome)
         return self._socket
 
-    def _answer(self, request_id: int, until: float) -> tuple[Any, ...]:
+    def _answer(self, code: int, request_id: int, until: float) -> answers.Answer:
         while True:
             size = int.from_bytes(self._receive(limits.FRAME_HEADER_SIZE, until), "big")
             if size > ANSWER_SIZE_MAX:
                 raise Unavailable("the server is not a raftlock node")
-            frame = unpack(
-                self._receive(size, until), array_count_max=limits.FRAME_MESSAGES_MAX + 1
-            )
-            for message in frame[1:]:
-                if message[0] == request_id:
-                    answer: tuple[Any, ...] = message
-                    return answer
-                if message[0] == 0 and len(message) == 4:
-                    raise Unavailable(str(message[3]))
+            answer = answer_in(self._receive(size, until), code, request_id)
+            if isinstance(answer, answers.Goodbye):
+                raise Unavailable(answer.text)
+            if answer is not None:
+                return answer
 
     def _receive(self, size: int, until: float) -> bytes:
         assert self._socket is not None

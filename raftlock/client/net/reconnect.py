@@ -20,8 +20,9 @@ from raftlock.client.net.credential import Credential
 from raftlock.client.net.scout import LEADER_UNREACHABLE_S, Scout
 from raftlock.client.net.suspect import Suspect
 from raftlock.transport.dialer import Dialer
-from raftlock_wire.codec import unpack
+from raftlock_wire.answers import Welcome
 from raftlock_wire.errors import WireError
+from raftlock_wire.reading import read_frame
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -60,7 +61,6 @@ FAR_US = 30_000
 """If no response is faster than this, a busy client pauses to move to the leader. It would otherwise
 never be idle, and pay for the detour through another region with every request."""
 
-_ARRAY_COUNT_MAX = 1 << 20
 _NO_KEY = "access_key"
 """The entry of `failures` that is about no endpoint."""
 NO_LEADER = "the node has no leader"
@@ -78,7 +78,7 @@ class Guide(Protocol):
 
     set: ShardSet | None
 
-    def greeted(self, link: Link, endpoint: str, answer: tuple[Any, ...]) -> None: ...
+    def greeted(self, link: Link, endpoint: str, welcome: Welcome) -> None: ...
 
     def rejected(self, error: RaftlockError) -> None: ...
 
@@ -193,31 +193,31 @@ class Link:
         wire, self.wire = self.wire, None
         if wire is not None:
             wire.close()
-        if self._core.asking.connected:
+        if self._core.calls.connected:
             self._core.disconnected(client_now_us())
 
     async def _replace(self, node: _Node) -> _Node:
         """Connect to whichever node answers first. The renewals in flight count in either case."""
 
         def received_late(payload: bytes) -> None:
-            _, *messages = unpack(payload, array_count_max=_ARRAY_COUNT_MAX)
+            _, messages = read_frame(payload)
             self._core.received_late(in_flight, messages, client_now_us())
             self.flush()
 
-        asking = self._core.asking
+        calls = self._core.calls
         wire, self.wire = self.wire, None
         assert wire is not None
-        asking.hold_back(holds=True)
-        in_flight = asking.unrepeated
-        async with self._suspect.while_silent(wire, asking.silence_us(client_now_us()) / 1e6):
+        calls.hold_back(holds=True)
+        in_flight = calls.unrepeated
+        async with self._suspect.while_silent(wire, calls.silence_us(client_now_us()) / 1e6):
             node = await self._connect(None, node.endpoint)
         if self.wire is None:
             self.wire = self._suspect.take()
             self.failures.pop(node.endpoint, None)
-            asking.arriving(client_now_us())
+            calls.arriving(client_now_us())
         else:
             self._suspect.replaced(received_late)
-        asking.hold_back(holds=False)
+        calls.hold_back(holds=False)
         self.flush()
         return node
 
@@ -255,14 +255,14 @@ class Link:
                     asked = loop.time()
                     answer = await wire.hello
                     hello_s = loop.time() - asked
-                check_hello(answer)
+                welcome = check_hello(answer)
                 if self._suspect.wire is not None:
                     # If it has answered at the same moment, the silent node is preferred.
                     await asyncio.sleep(0)
                 self._failed_count, self._rejection = 0, ()
                 self.failures.pop(endpoint, None)
-                self._guide.greeted(self, endpoint, answer)
-                self._adopt(wire, key, answer)
+                self._guide.greeted(self, endpoint, welcome)
+                self._adopt(wire, key, welcome)
                 return _Node(endpoint, hello_s)
             except TimeoutError:
                 self.failures[endpoint] = f"{endpoint} did not answer within {timeout_s:g} s"
@@ -330,12 +330,12 @@ class Link:
                 return key
             await asyncio.sleep(CHECK_INTERVAL_S)
 
-    def _adopt(self, wire: Connection, key: str | None, hello_answer: tuple[Any, ...]) -> None:
-        self.credential.accepted(key, hello_answer)
-        if self._core.asking.connected:
+    def _adopt(self, wire: Connection, key: str | None, welcome: Welcome) -> None:
+        self.credential.accepted(key, welcome)
+        if self._core.calls.connected:
             self._core.disconnected(client_now_us())
         self.wire = wire
-        self._core.connected(hello_answer, client_now_us())
+        self._core.connected(welcome, client_now_us())
         self.flush()
 
     async def _stay(self, node: _Node) -> str | None:
@@ -363,10 +363,10 @@ class Link:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
                     answer = await wire.hello
-                check_hello(answer)
+                welcome = check_hello(answer)
                 await self._wait_until_idle()
                 self._abort()
-                self._adopt(wire, key, answer)
+                self._adopt(wire, key, welcome)
             except OSError, WireError, Unavailable, Unauthenticated:
                 # The old token is still good. If it expires first, `_run` reports what is wrong.
                 continue
@@ -379,7 +379,7 @@ class Link:
         """Wait briefly until no request would have to be repeated on another connection."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(QUIET_WAIT_S):
-                while self._core.asking.awaits_answer:  # noqa: ASYNC110 - the core has no callback for this
+                while self._core.calls.awaits_answer:  # noqa: ASYNC110 - the core has no callback for this
                     await asyncio.sleep(TIMER_STEP_S)
 
     def _address_count(self, endpoints: Sequence[str]) -> int:
@@ -422,17 +422,17 @@ class Link:
             except TimeoutError:
                 now = loop.time()
             if wire.partial_size > partial_size:
-                self._core.asking.arriving(client_now_us())
+                self._core.calls.arriving(client_now_us())
             partial_size = wire.partial_size
             # Allow for a distant node. The hello, like a probe, takes just one round trip.
-            round_trip_s = min(hello_s, self._core.asking.round_trip_us / 1e6)
+            round_trip_s = min(hello_s, self._core.calls.round_trip_us / 1e6)
             patience_s = self._suspect.patience_s
-            left_s = (SILENT_US - self._core.asking.silence_us(client_now_us())) / 1e6
+            left_s = (SILENT_US - self._core.calls.silence_us(client_now_us())) / 1e6
             if left_s > 0:
                 probed_at = None
             elif probed_at is None:
                 probed_at, left_s = now, PROBE_S
-                self._core.asking.probe()
+                self._core.calls.probe()
                 self.flush()
             elif (left_s := probed_at + max(PROBE_S, 2 * round_trip_s, patience_s) - now) <= 0:
                 self.failures[endpoint] = f"{endpoint}: {_SILENT}"
@@ -446,9 +446,9 @@ class Link:
             if now - leader_checked_at >= FOLLOW_LEADER_S and not patience_s:
                 leader_checked_at = now
                 leader = self._core.wants_node
-                is_far = FAR_US < self._core.asking.round_trip_us < QUIET_WAIT_S * 1e6
+                is_far = FAR_US < self._core.calls.round_trip_us < QUIET_WAIT_S * 1e6
                 if (
-                    (is_far or not self._core.asking.awaits_answer)
+                    (is_far or not self._core.calls.awaits_answer)
                     and leader
                     and (leader in self._endpoints or self._scout.has_reached(leader))
                     and await self._drain()
@@ -457,21 +457,23 @@ class Link:
 
     async def _drain(self) -> bool:
         """Hold back new requests briefly. Return whether those in flight were answered meanwhile."""
-        asking = self._core.asking
-        if asking.awaits_answer:
-            asking.hold_back(holds=True)
+        calls = self._core.calls
+        if calls.awaits_answer:
+            calls.hold_back(holds=True)
             try:
                 await self._wait_until_idle()
             finally:
-                asking.hold_back(holds=False)
+                calls.hold_back(holds=False)
                 self.flush()
-        return not asking.awaits_answer
+        return not calls.awaits_answer
 
     def _received(self, payload: bytes) -> None:
         """Pass a frame to the core."""
-        leader_id, *messages = unpack(payload, array_count_max=_ARRAY_COUNT_MAX)
-        self._core.received(leader_id, messages, client_now_us())
-        self.flush()
+        try:
+            self._core.received(*read_frame(payload), client_now_us())
+        finally:
+            # Also after a malformed message: those before it may have set deadlines.
+            self.flush()
 
     def flush_soon(self) -> None:
         """Flush after the tasks that are ready have run, so that their requests share a frame."""
@@ -483,7 +485,7 @@ class Link:
         if self._soon is not None:
             self._soon.cancel()
             self._soon = None
-        outbox = self._core.asking.outbox
+        outbox = self._core.calls.outbox
         if outbox and self.wire is not None:
             self.wire.send(outbox)
             outbox.clear()
@@ -497,7 +499,7 @@ class Link:
 
     def _tick(self) -> None:
         self._core.tick(client_now_us())
-        if self._core.asking.silent:
+        if self._core.calls.silent:
             # The node may have vanished without closing the connection. Try the next one.
             self._abort()
         self.flush()

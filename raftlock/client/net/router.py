@@ -5,7 +5,7 @@ import os
 import random
 import ssl
 from collections.abc import Callable, Container, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from raftlock.client.access_keys import AccessKey
 from raftlock.client.clock import client_now_us
@@ -13,10 +13,10 @@ from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle
 from raftlock.client.core.retry import REQUESTS_MAX
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, TooManyRequests, Unavailable
-from raftlock.client.net.connection import HELLO_COUNT_MIN
 from raftlock.client.net.credential import Credential
 from raftlock.client.net.reconnect import Link
 from raftlock_wire import limits
+from raftlock_wire.answers import ShardWelcome, Welcome
 
 if TYPE_CHECKING:
     from raftlock.client.sharding.shard_set import Report, ShardSet
@@ -192,19 +192,19 @@ class Router:
         for done in unplaced:
             done(error)
 
-    def greeted(self, link: Link, endpoint: str, answer: tuple[Any, ...]) -> None:
+    def greeted(self, link: Link, endpoint: str, welcome: Welcome) -> None:
         """Learn from an accepted hello. Raise Unavailable unless the link may use that node."""
-        if self.set is None and len(answer) > HELLO_COUNT_MIN:
-            from raftlock.client.sharding.shard_set import Report, shard_map
+        if self.set is None and isinstance(welcome, ShardWelcome):
+            from raftlock.client.sharding.shard_set import Report
 
-            self._moved(Report(endpoint, shard_map(answer)))
+            self._moved(Report(endpoint, welcome.shards))
         elif not self.count:
             self._recount(1)
         if link not in self._links:
             raise Unavailable(OTHER_COUNT)
         if self.set is not None:
-            self.set.greeted(endpoint, answer)
-            if self.set.directory.routes[link.shard].cluster_id != answer[4]:
+            self.set.greeted(endpoint, welcome)
+            if self.set.directory.routes[link.shard].cluster_id != welcome.cluster_id:
                 raise Unavailable("it belongs to another shard, or to a cluster outside the set")
             if self._spare is not None and self._spare.link is not link and self.channels:
                 self.drop(self._spare.link)

@@ -7,14 +7,18 @@ from typing import Any
 from raftlock.client import arguments
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
-from raftlock.client.core.retry import Answer, Request, Result
-from raftlock.client.errors import RaftlockError, Unavailable, refusal
+from raftlock.client.core.retry import Result
+from raftlock.client.errors import RaftlockError, Unavailable, refusal_of
 from raftlock.client.net.pending_calls import PendingCall, PendingCalls
 from raftlock.client.net.router import Channel, Router
+from raftlock_wire.answers import Answer
+from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 type Target = str | Channel | None
 """Where a request goes: to a name's shard, to a channel, or to the only shard that the client can mean."""
+
+_SERVED = frozenset({Status.OK, Status.OFFERED, Status.NOT_HELD, Status.HELD, Status.ENDING})
 
 
 class Routing(ABC):
@@ -76,19 +80,20 @@ class Routing(ABC):
             )
         return router.channel(shards[0])
 
-    async def _request(self, build: Callable[[int], Request], target: Target = None) -> Answer:
-        """Validate and send a request, and return its response. Raise ValueError or RaftlockError."""
-        code, _, *fields = arguments.request(build(1))
+    async def _request[Kind: Answer](
+        self, kind: type[Kind], op: Op, *fields: Any, to: Target = None
+    ) -> Kind:
+        """Validate and send a request, and return its answer. Raise ValueError or RaftlockError."""
+        code, _, *valid = arguments.request((op, 1, *fields))
         answer = await self._routed(
-            target,
+            to,
             lambda core, until_us, done: core.request(
-                lambda i: (code, i, *fields), client_now_us(), until_us, done
+                lambda i: (code, i, *valid), client_now_us(), until_us, done
             ),
         )
-        status = Status(answer[1])
-        if status in (Status.OK, Status.OFFERED, Status.NOT_HELD, Status.HELD, Status.ENDING):
+        if isinstance(answer, kind) and answer.status in _SERVED:
             return answer
-        raise refusal(status, tuple(answer[3:]))
+        raise refusal_of(answer)
 
     async def _routed(
         self, target: Target, begin: Callable[[ClientSession, int, Result], None]
@@ -121,7 +126,7 @@ class Routing(ABC):
         return self._answer(channel, call)
 
     def _answer(self, channel: Channel, call: PendingCall) -> Answer:
-        result: tuple[Any, ...] | RaftlockError = call.result
+        result: Answer | RaftlockError = call.result
         if isinstance(result, RaftlockError):
             raise self._router.explained(channel, result)
         return result

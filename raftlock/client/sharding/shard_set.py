@@ -5,15 +5,17 @@ import math
 import random
 import ssl
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from raftlock.client.net.connection import Connection
 from raftlock.client.sharding.directory import Directory, Source
 from raftlock.client.sharding.survey import Report, successor, survey
 from raftlock.transport.dialer import Dialer
-from raftlock_wire.shards import ShardMap, mixed_keys, shard_map, shard_of, shard_of_prefix
+from raftlock_wire.answers import Welcome
+from raftlock_wire.reading import shard_map
+from raftlock_wire.shards import ShardMap, mixed_keys, shard_of, shard_of_prefix
 
-__all__ = ["Report", "ShardSet", "shard_map"]
+__all__ = ["Report", "ShardSet"]
 
 SURVEY_PAUSE_MIN_S, SURVEY_PAUSE_MAX_S = 0.25, 4.0
 """The pause between surveys. It doubles, so that the clients of a dead shard do not flood the others."""
@@ -69,9 +71,9 @@ class ShardSet:
         if why := mixed_keys(names):
             raise ValueError(f"resource: {why}")
 
-    def greeted(self, endpoint: str, answer: Sequence[Any]) -> None:
+    def greeted(self, endpoint: str, welcome: Welcome) -> None:
         """Learn from the answer to a link's hello, unless it is from another set."""
-        self._learn(Report(endpoint, shard_map(answer)))
+        self._learn(Report(endpoint, shard_map(welcome)))
 
     def _learn(self, report: Report) -> None:
         if report.map is not None and self.directory.is_same_set(report.map):

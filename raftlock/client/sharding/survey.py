@@ -10,7 +10,8 @@ from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_
 from raftlock.client.sharding.directory import Directory, Source
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.errors import WireError
-from raftlock_wire.shards import ShardMap, shard_map
+from raftlock_wire.reading import shard_map
+from raftlock_wire.shards import ShardMap
 
 STAGGER_S = 0.1
 """How long a node may take to answer before the next one is asked as well."""
@@ -82,8 +83,7 @@ async def _ask(
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await dialer.connect(lambda: wire, endpoint, tls)
             answer = await wire.hello
-        check_hello(answer)
-        return Report(endpoint, shard_map(answer))
+        return Report(endpoint, shard_map(check_hello(answer)))
     except OSError, WireError, Unavailable, Refused:
         return None
     finally:

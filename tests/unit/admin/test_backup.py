@@ -25,6 +25,7 @@ from raftlock.client.errors import refusal
 from raftlock.server.config.access_file import read_access
 from raftlock.server.config.schema import ConfigError
 from raftlock_wire.codec import unpack
+from raftlock_wire.reading import read_answer
 from raftlock_wire.status import Status
 from tests.verification.disks.simulated import SimDisk
 
@@ -243,11 +244,11 @@ class Scripted:
     def __init__(self, *answers):
         self._answers = iter(answers)
 
-    async def _request(self, build):
+    async def _request(self, kind, op, cursor):
         status, *fields = next(self._answers)
         if status is not Status.OK:
             raise refusal(status, tuple(fields))
-        return (1, status, True, *fields)
+        return read_answer(op, (1, status, True, *fields))
 
     def read(self):
         return asyncio.run(read_backup(self, lambda done, total: None))
@@ -257,8 +258,12 @@ EXPIRED = (Status.REFUSED, "expired", "the leader has changed")
 
 
 def test_restarted_backup_discards_its_earlier_pages():
-    pages = [(Status.OK, {}, {}, [key], 1, 2, cursor) for key, cursor in ("ax", "by", ("c", ""))]
+    keys = [(name, b"", 1, 1, 1) for name in (b"a", b"b", b"c")]
+    pages = [
+        (Status.OK, {}, {}, [key], 1, 2, cursor)
+        for key, cursor in zip(keys, ("x", "y", ""), strict=True)
+    ]
 
-    assert Scripted(pages[0], EXPIRED, *pages[1:]).read().keys == ["b", "c"]
+    assert Scripted(pages[0], EXPIRED, *pages[1:]).read().keys == keys[1:]
     with pytest.raises(Unavailable, match="interrupted 5 times"):
         Scripted(*[EXPIRED] * ATTEMPTS_MAX).read()

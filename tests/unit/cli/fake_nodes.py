@@ -6,13 +6,14 @@ import threading
 from collections.abc import Iterator
 
 from raftlock_wire.codec import pack
+from raftlock_wire.messages import Event
 
 NO_CLUSTER = "this node has no cluster yet"
 
 
 def refusal(why: str) -> bytes:
     """Return the frame with which a node turns a client away."""
-    payload = pack([0, (0, 1, "refused", why)])
+    payload = pack([0, (0, int(Event.GOODBYE), "refused", why)])
     return len(payload).to_bytes(4, "big") + payload
 
 

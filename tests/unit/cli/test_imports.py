@@ -9,7 +9,14 @@ import pytest
 import raftlock.client
 from tests.unit.client.fake_node import FakeNode
 
-FOR_NODES = {"raftlock.server", "raftlock.audit", "msgspec", "uvloop", "aiohttp", "pyarrow"}
+FOR_NODES = {
+    "raftlock.server",
+    "raftlock.audit",
+    "raftlock_wire.requests",
+    "uvloop",
+    "aiohttp",
+    "pyarrow",
+}
 SLOW = {"pathlib", "shutil", "hashlib", "importlib.metadata", "click.shell_completion"}
 OTHER_CLIENTS = {f"raftlock.client.{name}" for name in ("sync", "threads", "observe", "records")}
 NEVER = FOR_NODES | SLOW | OTHER_CLIENTS

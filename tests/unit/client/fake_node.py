@@ -14,6 +14,11 @@ from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
 SESSION_TTL_MS = 10_000
+STATUS = {
+    "id": 1, "pid": 1, "role": "leader", "term": 1, "leader": 1, "commit_index": 1,
+    "applied_index": 1, "address": "", "healthy": True, "cluster_id": "cluster", "locks": 0,
+    "waiters": 0, "sessions": 0,
+}  # fmt: skip
 
 
 class Granting:
@@ -72,7 +77,7 @@ class Granting:
             case Op.OPEN_SESSION:
                 return (ok, True, next(self._sessions), SESSION_TTL_MS, 0)
             case Op.ATTACH:
-                return (ok, True, SESSION_TTL_MS, 1, self.count)
+                return (ok, True, request[2], SESSION_TTL_MS, self.count)
             case Op.KEEP_ALIVE:
                 return (ok, True, self.count)
             case Op.ACQUIRE | Op.ACQUIRE_CLAIMS | Op.CHECK if self.refuses:
@@ -94,7 +99,7 @@ class Granting:
             case Op.DESCRIBE:
                 return (ok, True, 0, 0, 0, 0, 0, (), "", ())
             case Op.GET:
-                return (int(Status.NOT_HELD), True, 0, None)
+                return (ok, True, 0, None)
             case Op.LIST:
                 return (ok, True, 0, (), self.cursors.get(request[4], ""))
             case Op.AUDIT_READ:
@@ -102,11 +107,21 @@ class Granting:
             case Op.MEMBERS:
                 return (ok, True, self.cluster_id, True, ())
             case Op.CANCEL:
-                return (ok, True, None)
+                return (int(Status.CANCELLED), True, self.count, 0, 0)
+            case Op.CHECK | Op.CHANGE_METADATA:
+                return (ok, True, 1)
+            case Op.FORCE_RELEASE:
+                return (ok, True, request[5])
+            case Op.NODE_STATUS:
+                return (ok, True, STATUS)
+            case Op.SETTINGS:
+                return (ok, True, {})
             case _:
                 return (ok, True)
 
     def _renewed(self, token: int) -> tuple[Any, ...]:
+        if self.renewals is Status.NOT_HELD:
+            return (int(Status.NOT_HELD), 0)
         ttl_ms = self._ttls_ms.get(token, 0)
         return (int(self.renewals), None, self.rev, ttl_ms, ttl_ms)
 

@@ -8,6 +8,7 @@ from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle
 from raftlock.client.errors import RaftlockError
 from raftlock_wire.messages import Event, GrantState, Op
+from raftlock_wire.reading import read_answer
 from raftlock_wire.status import Status
 
 SECOND = 1_000_000
@@ -58,21 +59,21 @@ class Wanted:
 
 
 def next_us_of_all(core: ClientSession) -> int | None:
-    """Return when a client's tick has work, by looking at every handle and every ask that it has."""
-    asking, held = core.asking, core.handles
+    """Return when a client's tick has work, by looking at every handle and every call that it has."""
+    calls, held = core.calls, core.handles
     times = [core.deadline_us(handle) for handle in held] + core._sessions.due_us()
     for handle in held:
         renews = handle.renews and not handle.in_session and not handle.frozen
-        if asking.connected and renews and not handle.renewing:
+        if calls.connected and renews and not handle.renewing:
             times.append(handle.next_renew_us)
-    for ask in asking._asks:
-        carried = asking.connected and (not ask.session or ask.session in asking._attached)
-        if ask.until_us is not None:
-            times.append(ask.until_us)
-        if ask.request_id:
-            times.append(ask.sent_us + core.asking.attempt_timeout_us)
-        elif carried and not ask.parked:
-            times.append(ask.due_us)
+    for call in calls._calls:
+        carried = calls.connected and (not call.session or call.session in calls._attached)
+        if call.until_us is not None:
+            times.append(call.until_us)
+        if call.request_id:
+            times.append(call.sent_us + core.calls.attempt_timeout_us)
+        elif carried and not call.parked:
+            times.append(call.due_us)
     return min(times, default=None)
 
 
@@ -99,7 +100,9 @@ class Scripted:
     def connect(self, node_id: int = 1, cluster_id: str = "cluster") -> None:
         """Let a connection's hello be answered."""
         nodes = ((1, "a:1"), (2, "b:2"))
-        self.core.connected((1, 0, True, 1, cluster_id, node_id, nodes, {}), self.now_us)
+        self.core.connected(
+            read_answer(Op.HELLO, (1, 0, True, 1, cluster_id, node_id, nodes, {})), self.now_us
+        )
         self.next_us()
 
     def disconnect(self) -> None:
@@ -110,8 +113,8 @@ class Scripted:
 
     def sent(self) -> list[Request]:
         """Return the requests that were sent since the last look."""
-        unread, self._unread = self._unread + self.core.asking.outbox, []
-        self.core.asking.outbox.clear()
+        unread, self._unread = self._unread + self.core.calls.outbox, []
+        self.core.calls.outbox.clear()
         return unread
 
     def ops(self) -> list[Op]:

@@ -7,9 +7,10 @@ import pytest
 
 from raftlock.client import Claim, LockInfo
 from raftlock.client.values import lock_info
+from raftlock_wire.answers import ClaimInfo
 from raftlock_wire.messages import GrantState
 
-INFO = ("r", 2, 7, 3, "ann", 9, 0, 1, 1_500, 2_500_000, "ops", "h:1", {"k": "v"}, 4, 250, 2, 5, 6, True)  # fmt: skip
+INFO = ClaimInfo.from_array(("r", 2, 7, 3, "ann", 9, 0, 1, 1_500, 2_500_000, "ops", "h:1", {"k": "v"}, 4, 250, 2, 5, 6, True))  # fmt: skip
 
 
 def test_a_decoded_lock_equals_a_constructed_one():

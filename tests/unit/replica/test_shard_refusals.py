@@ -5,7 +5,7 @@ import pytest
 from raftlock.replica.peer_messages import CONFIRMED_SINCE, encode_confirmed
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Op
-from raftlock_wire.shards import shard_map
+from raftlock_wire.reading import read_answer
 from raftlock_wire.status import Status
 from tests.unit.wire.served import Served, messages
 
@@ -84,7 +84,10 @@ def test_no_name_is_served_before_the_shard_has_joined():
     answers = {served.ask(connection, *request)[1::3] for request in asked}
 
     assert answers == {(Status.OVERLOADED, "shards")}
-    assert (shard_map(hello).set_id, len(shard_map(hello).routes)) == ("", 2)
+    assert (
+        read_answer(Op.HELLO, hello).shards.set_id,
+        len(read_answer(Op.HELLO, hello).shards.routes),
+    ) == ("", 2)
 
 
 @pytest.mark.parametrize("on_leader", [True, False])
@@ -165,7 +168,7 @@ def test_a_leader_refuses_names_before_its_first_command_is_applied():
     served.until_served()
 
     hello, get = messages(served.frames[connection])
-    assert (shard_map(hello).shard, get[1]) == (0, Status.OVERLOADED)
+    assert (read_answer(Op.HELLO, hello).shards.shard, get[1]) == (0, Status.OVERLOADED)
 
 
 def test_a_client_behind_a_proxy_is_told_no_addresses():
@@ -175,5 +178,5 @@ def test_a_client_behind_a_proxy_is_told_no_addresses():
 
     proxied = served.ask(connection, Op.HELLO, 1, 1, 1, None, None, "")
 
-    assert shard_map(direct).routes[1] == ("other", 0, ("c:1",))
-    assert shard_map(proxied).routes[1] == ("other", 0, ())
+    assert read_answer(Op.HELLO, direct).shards.routes[1] == ("other", 0, ("c:1",))
+    assert read_answer(Op.HELLO, proxied).shards.routes[1] == ("other", 0, ())

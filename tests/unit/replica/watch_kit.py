@@ -3,9 +3,11 @@
 import itertools
 from typing import Any
 
+from raftlock_wire.answers import WatchedEvent
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.reading import read_event
 from raftlock_wire.status import Status
-from raftlock_wire.watching import Change, Cursor, Watched, WatchReader
+from raftlock_wire.watching import Change, Cursor, WatchReader
 from tests.unit.replica.kit import CLUSTER_ID, Message, Nodes
 
 HOUR_MS = 3_600_000
@@ -71,7 +73,7 @@ class Observer:
         self.reader = WatchReader(cursor)
         self.conn = self.number = 0
         self.seen: list[Change] = []
-        self.events: list[Watched] = []
+        self.events: list[WatchedEvent] = []
         self.ended = ""
 
     def open(self, node: int = 0, *, conn: int = 0) -> Message:
@@ -88,7 +90,7 @@ class Observer:
         has_changes = False
         for message in self.nodes.took(self.conn):
             if message[:3] == (0, Event.WATCHED, self.number):
-                event = Watched.from_event(message)
+                event = read_event(message)
                 self.events.append(event)
                 self.seen += self.reader.read(event, CLUSTER_ID)
                 has_changes |= bool(event.changes)

@@ -9,8 +9,10 @@ from raftlock.client.core.leases import Leases
 from raftlock.client.core.retry import Calls
 from raftlock.client.core.slots import Slots
 from raftlock.client.errors import RaftlockError
+from raftlock.client.net.connection import check_hello
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op
+from raftlock_wire.reading import read_answer
 from tests.verification.explore.parts import Input
 from tests.verification.explore.picture import Way, draw, without
 
@@ -93,7 +95,7 @@ class LeaseClient:
         match given:
             case ("connected", payload, _):
                 _, answer = unpack(payload)
-                core.connected(answer, now_us)
+                core.connected(check_hello(read_answer(Op.HELLO, answer)), now_us)
             case ("disconnected", _):
                 core.disconnected(now_us)
             case ("frame", payload, _):
@@ -108,7 +110,7 @@ class LeaseClient:
         while self._lost:
             # The application stops as soon as its lock is lost, and releases it (L11).
             core.release(self._lost.pop(), now_us)
-        outbox = core.asking.outbox
+        outbox = core.calls.outbox
         frames = (pack(list(outbox)),) if outbox else ()
         outbox.clear()
         return frames

@@ -39,8 +39,8 @@ BUGS: tuple[Mutant, ...] = (
             Edit(
                 "raftlock.client.net.reconnect:Link.flush",
                 "outbox.clear()",
-                "for ask in filter(None, [self._core.asking._attempts.get(r[1]) for r in outbox]):\n"
-                "            ask.sent_us = client_now_us()\n"
+                "for call in filter(None, [self._core.calls._attempts.get(r[1]) for r in outbox]):\n"
+                "            call.sent_us = client_now_us()\n"
                 "        outbox.clear()",
             ),
         ),

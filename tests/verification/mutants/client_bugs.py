@@ -15,7 +15,7 @@ BUGS: tuple[Mutant, ...] = (
             Edit(
                 f"{_LEASES}._renewed",
                 "deadline = sent_us + handle.ttl_us",
-                "deadline = self._asking.now_us + handle.ttl_us",
+                "deadline = self._calls.now_us + handle.ttl_us",
             ),
         ),
         profiles=("network", "clock"),
@@ -26,8 +26,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}.event",
-                "self._granted(event[7], event[8])",
-                "self._ask.first_us = now_us; self._granted(event[7], event[8])",
+                "self._granted(event.token, event.rev)",
+                "self._call.first_us = now_us; self._granted(event.token, event.rev)",
             ),
         ),
         profiles=("network", "everything"),
@@ -38,8 +38,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}._granted",
-                "deadline_us = ask.first_us + ttl_us",
-                "deadline_us = ask.sent_us + ttl_us",
+                "deadline_us = call.first_us + ttl_us",
+                "deadline_us = call.sent_us + ttl_us",
             ),
         ),
         directed="unit/client/core/test_client_deadlines.py::test_a_retried_acquire_counts_from_its_first_attempt",
@@ -50,7 +50,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_SESSIONS}.start",
-                "ask.first_us + ttl_us - margin_us(ttl_us)",
+                "call.first_us + ttl_us - margin_us(ttl_us)",
                 "sent_us + ttl_us - margin_us(ttl_us)",
             ),
         ),
@@ -105,8 +105,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_SESSIONS}._keep_alive",
-                "        if answer[3] != session.seen:",
-                "        session.alive_us = max(session.alive_us, alive_us)\n        if answer[3] != session.seen:",
+                "        if answer.count != session.seen:",
+                "        session.alive_us = max(session.alive_us, alive_us)\n        if answer.count != session.seen:",
             ),
         ),
         directed="unit/client/core/test_client_event_counts.py::test_event_gap_triggers_a_list_before_any_extension",
@@ -117,8 +117,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEASES}._renewed",
-                "if status == Status.OK:",
-                "if status in (Status.OK, Status.ENDING):",
+                "and status == Status.OK:",
+                "and status in (Status.OK, Status.ENDING):",
             ),
         ),
     ),
@@ -146,7 +146,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}._start",
-                "self.client.asking.finish(self._ask)",
+                "self.client.calls.finish(self._call)",
                 "pass",
             ),
         ),
@@ -166,7 +166,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a refused retry reported as final",
         breaks="a refused retry is reported as final while an earlier attempt can still take effect (R4)",
-        edits=(Edit(f"{_ACQUIRE}._refused", "if answer[2] or ask.attempts == 1:", "if True:"),),
+        edits=(Edit(f"{_ACQUIRE}._refused", "if answer.final or call.attempts == 1:", "if True:"),),
         directed="unit/client/core/test_client_event_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",
     ),
     Mutant(
@@ -175,11 +175,11 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}._answered",
-                "    if status in _RETRY:",
+                "    if status in _RETRY",
                 "    if status is Status.OVERLOADED:\n"
                 "        self._finish(AcquireResult(status=status))\n"
                 "        return True\n"
-                "    if status in _RETRY:",
+                "    if status in _RETRY",
             ),
         ),
         directed="sim/test_directed.py::test_non_final_refusal_is_not_reported_to_the_caller",
@@ -190,11 +190,11 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}._answered",
-                "    if status in _RETRY:",
+                "    if status in _RETRY",
                 "    if status is Status.UNKNOWN:\n"
                 "        self._finish(AcquireResult(status=status))\n"
                 "        return True\n"
-                "    if status in _RETRY:",
+                "    if status in _RETRY",
             ),
         ),
         directed="sim/test_directed.py::test_non_final_refusal_is_not_reported_to_the_caller",
@@ -216,7 +216,9 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="another key's grant released by the look",
         breaks="after its session expires, the client releases a grant from a different acquire (R9)",
-        edits=(Edit(f"{_ACQUIRE}._find_orphan", "tuple(info[5:8]) == key and ", ""),),
+        edits=(
+            Edit(f"{_ACQUIRE}._find_orphan", "(info.session, info.slot, info.n) == key and ", ""),
+        ),
         directed="sim/test_directed.py::test_orphan_search_releases_no_grant_of_another_key",
     ),
     Mutant(

@@ -71,7 +71,7 @@ def test_ttl_change_applied_by_an_earlier_attempt_keeps_the_deadline() -> None:
 
     client.answer(client.take(Op.CHANGE_TTL), Status.HELD, 9, 60_000)
 
-    assert (client.deadline(handle), handle.rev, handle.ttl_us, results[0][1]) == (
+    assert (client.deadline(handle), handle.rev, handle.ttl_us, results[0].status) == (
         6 * SECOND - 65_000,
         9,
         60 * SECOND,
@@ -234,7 +234,7 @@ def test_release_is_retried_until_answered() -> None:
 
     client.answer(client.take(Op.RELEASE), Status.OK)
 
-    assert [r[1] for r in results] == [Status.OK]
+    assert [r.status for r in results] == [Status.OK]
 
 
 def test_a_release_ends_with_the_lease() -> None:
@@ -284,7 +284,7 @@ def test_a_release_by_token_needs_no_handle() -> None:
     request = client.take(Op.RELEASE)
     client.answer(request, Status.NOT_HELD, 56)
 
-    assert (request[2:], [r[1] for r in results]) == (("other", 55), [Status.NOT_HELD])
+    assert (request[2:], [r.status for r in results]) == (("other", 55), [Status.NOT_HELD])
 
 
 def test_a_get_is_answered_by_its_request_id() -> None:
@@ -303,7 +303,7 @@ def test_a_get_is_answered_by_its_request_id() -> None:
     client.answer(second, Status.OK, 0, info("b"))
     client.answer(first, Status.OK, 0, info("a"))
 
-    assert [r[4][0] for r in results] == ["b", "a"]
+    assert [r.lock.resource for r in results] == ["b", "a"]
 
 
 def test_a_change_over_the_quota_is_refused_at_once():
@@ -315,7 +315,7 @@ def test_a_change_over_the_quota_is_refused_at_once():
         client.take(Op.CHANGE_TTL), Status.QUOTA_EXCEEDED, "principal_ttl_ms", 9_000, final=False
     )
 
-    assert ([r[1] for r in results], handle.ttl_us) == ([Status.QUOTA_EXCEEDED], 6 * SECOND)
+    assert ([r.status for r in results], handle.ttl_us) == ([Status.QUOTA_EXCEEDED], 6 * SECOND)
 
 
 @pytest.mark.parametrize("status", [Status.QUOTA_EXCEEDED, Status.FORBIDDEN, Status.BAD_REQUEST])
@@ -327,6 +327,12 @@ def test_a_refused_retry_leaves_the_first_attempt_in_doubt(status):
     client.answer(client.take(Op.CHANGE_TTL), Status.UNKNOWN)
     client.wait(10_000)
 
-    client.answer(client.take(Op.CHANGE_TTL), status, "why", 1, final=False)
+    client.answer(
+        client.take(Op.CHANGE_TTL),
+        status,
+        "why",
+        1 if status is Status.QUOTA_EXCEEDED else "",
+        final=False,
+    )
 
     assert ([type(r) for r in results], handle.ttl_us) == ([OutcomeUnknown], 2 * SECOND)

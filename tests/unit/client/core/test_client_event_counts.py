@@ -141,7 +141,7 @@ def test_a_gap_renews_leases_of_their_own_at_once() -> None:
     client.keep_alive(count=1)
     listed(client)
     client.wait(0)
-    client.answer(client.take(Op.RENEW), Status.OK, ((int(Status.NOT_HELD), None, 0, 0, 101),))
+    client.answer(client.take(Op.RENEW), Status.OK, ((int(Status.NOT_HELD), 101),))
 
     assert (own.state, [token for token, _ in client.lost]) == (HandleState.LOST, [100])
 
@@ -393,4 +393,4 @@ def test_forbidden_release_fails_at_once() -> None:
     client.core.release_token("r", 7, client.now_us, client.now_us + 60 * SECOND, results.append)
     client.answer(client.take(Op.RELEASE), Status.UNAUTHENTICATED, "who are you", final=False)
 
-    assert [result[1] for result in results] == [Status.UNAUTHENTICATED]
+    assert [result.status for result in results] == [Status.UNAUTHENTICATED]

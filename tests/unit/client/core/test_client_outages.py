@@ -377,6 +377,6 @@ def test_answer_after_the_deadline_does_not_restore_the_lock() -> None:
     renewal = client.take(Op.RENEW)
     client.freeze(4 * SECOND)
 
-    client.answer(renewal, Status.OK, [(int(Status.OK), 0, 2)])
+    client.answer(renewal, Status.OK, [(int(Status.OK), 0, 2, 6_000, 6_000)])
 
     assert (handle.state, [token for token, _ in client.lost]) == (HandleState.LOST, [100])

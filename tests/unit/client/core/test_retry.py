@@ -12,64 +12,64 @@ from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted
 
 
-def asking_at_zero() -> Calls:
+def calls_at_zero() -> Calls:
     """Return one request under way, sent at time 0."""
-    asking = Calls(random.Random(1))
-    asking.got_connection()
-    asking.start(Call(build=lambda i: (12, i, "x", False), on_answer=lambda *_: True), 0)
-    return asking
+    calls = Calls(random.Random(1))
+    calls.got_connection()
+    calls.start(Call(build=lambda i: (12, i, "x", False), on_answer=lambda *_: True), 0)
+    return calls
 
 
 def test_connection_without_input_is_silent() -> None:
     """An attempt that timed out, with nothing heard since it was sent, makes the connection silent."""
-    asking = asking_at_zero()
-    asking.tick(ATTEMPT_TIMEOUT_US - 1)
-    before = asking.silent
-    asking.tick(ATTEMPT_TIMEOUT_US)
+    calls = calls_at_zero()
+    calls.tick(ATTEMPT_TIMEOUT_US - 1)
+    before = calls.silent
+    calls.tick(ATTEMPT_TIMEOUT_US)
 
-    assert (before, asking.silent) == (False, True)
+    assert (before, calls.silent) == (False, True)
 
 
 def test_connection_with_other_input_is_slow_but_not_silent() -> None:
     """An overloaded node that answers others is not left: attaching elsewhere would add to its load."""
-    asking = asking_at_zero()
-    asking.heard(1)
-    asking.tick(ATTEMPT_TIMEOUT_US)
+    calls = calls_at_zero()
+    calls.heard(1)
+    calls.tick(ATTEMPT_TIMEOUT_US)
 
-    assert asking.silent is False
+    assert calls.silent is False
 
 
 def test_silence_counts_from_the_last_input_or_the_oldest_attempt() -> None:
     """Whatever was heard ends it; while nothing is asked there is none."""
-    asking = asking_at_zero()
-    asking.start(Call(build=lambda i: (12, i, "y", False), on_answer=lambda *_: True), 50)
-    first = asking.silence_us(70)
-    asking.heard(60)
-    asking.answer((1, 0, True), 60)
+    calls = calls_at_zero()
+    calls.start(Call(build=lambda i: (12, i, "y", False), on_answer=lambda *_: True), 50)
+    first = calls.silence_us(70)
+    calls.heard(60)
+    calls.answer((1, 0, True, 0, None), 60)
 
-    assert (first, asking.silence_us(70), asking_at_zero().silence_us(-1)) == (70, 10, 0)
-    asking.answer((2, 0, True), 80)
-    assert asking.silence_us(1_000_000) == 0
+    assert (first, calls.silence_us(70), calls_at_zero().silence_us(-1)) == (70, 10, 0)
+    calls.answer((2, 0, True, 0, None), 80)
+    assert calls.silence_us(1_000_000) == 0
 
 
 def test_probe_belongs_to_no_request() -> None:
     """Its answer counts as a word that was heard, and is nobody's answer."""
-    asking = asking_at_zero()
-    asking.outbox.clear()
-    asking.probe()
-    ((code, request_id),) = asking.outbox
-    asking.answer((request_id, 0, True, {}), 5)
+    calls = calls_at_zero()
+    calls.outbox.clear()
+    calls.probe()
+    ((code, request_id),) = calls.outbox
+    calls.answer((request_id, 0, True, {}), 5)
 
-    assert (code, len(asking), asking.silence_us(9)) == (Op.NODE_STATUS, 1, 9)
+    assert (code, len(calls), calls.silence_us(9)) == (Op.NODE_STATUS, 1, 9)
 
 
 def test_the_next_connection_begins_with_a_clean_record() -> None:
     """Silence belongs to the connection that was lost."""
-    asking = asking_at_zero()
-    asking.tick(ATTEMPT_TIMEOUT_US)
-    asking.lost_connection(ATTEMPT_TIMEOUT_US)
+    calls = calls_at_zero()
+    calls.tick(ATTEMPT_TIMEOUT_US)
+    calls.lost_connection(ATTEMPT_TIMEOUT_US)
 
-    assert asking.silent is False
+    assert calls.silent is False
 
 
 def test_session_requests_are_sent_once_the_session_is_attached() -> None:

@@ -15,6 +15,7 @@ from raftlock.client.core.watch import (
 )
 from raftlock.client.errors import Forbidden, QuotaExceeded, Unavailable
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.reading import read_answer
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Change
 
@@ -37,12 +38,14 @@ class Node:
 
     def connect(self, cluster_id="c"):
         self.session.disconnected(self.now_us)
-        self.session.connected((1, 0, True, 1, cluster_id, 1, (), {}), self.now_us)
+        self.session.connected(
+            read_answer(Op.HELLO, (1, 0, True, 1, cluster_id, 1, (), {})), self.now_us
+        )
 
     def sent(self):
         """Return the requests since the last call, and answer the acknowledgements."""
-        requests = list(self.session.asking.outbox)
-        self.session.asking.outbox.clear()
+        requests = list(self.session.calls.outbox)
+        self.session.calls.outbox.clear()
         for request in requests:
             if request[0] == Op.WATCH_ACK:
                 self.say(request[1], Status.OK, True)
@@ -70,7 +73,7 @@ class Node:
             self.now_us = max(self.now_us, due_us)
             self.session.tick(self.now_us)
         self.now_us = end_us
-        return self.session.asking.silent
+        return self.session.calls.silent
 
     def taken(self):
         changes = list(iter(self.watch.take, None))

@@ -14,16 +14,16 @@ from tests.unit.replica.simulated import run
 def test_a_silent_node_is_left_after_350_ms(stopped_s: float) -> None:
     """150 ms of silence and 200 for one probe, wherever between two looks the silence began."""
     core = Mock(leader_id=1)
-    core.asking.round_trip_us = 0
+    core.calls.round_trip_us = 0
     core.next_deadline_us.return_value = None
 
     async def stay() -> float:
         loop = asyncio.get_running_loop()
         since = loop.time() + stopped_s
-        core.asking.silence_us = lambda _: max(0, round((loop.time() - since) * 1e6))
+        core.calls.silence_us = lambda _: max(0, round((loop.time() - since) * 1e6))
         link = Link(core, ["a:1", "b:1"], random.Random(0), None, None, Mock(set=None), 0)
         await link._use(Mock(lost=loop.create_future(), partial_size=0), "node:7401", 0.0)
         return loop.time() - since
 
     assert 0.349 <= run(stay) <= 0.353
-    core.asking.probe.assert_called_once()
+    core.calls.probe.assert_called_once()

@@ -9,6 +9,7 @@ from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.errors import OutcomeUnknown, RaftlockError
+from raftlock_wire.answers import Answer
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import Claim
 from raftlock_wire.status import Status
@@ -159,7 +160,7 @@ class SimClient(SimProcess[ClientSession]):
 
     def _released(self, handle: Handle, called_us: int, answer: Any) -> None:
         # Within a minimum hold, a release only shortens the lease.
-        if isinstance(answer, tuple) and answer[1] == Status.OK and handle.hold is None:
+        if isinstance(answer, Answer) and answer.status == Status.OK and handle.hold is None:
             self._record("release", handle.resource, handle.token, called_us, "OK")
 
     def at(self, time_us: int, action: Callable[[], None]) -> None:
@@ -189,16 +190,14 @@ class SimClient(SimProcess[ClientSession]):
         now_us = self.now_us()
         self.core.change_metadata(handle, metadata, now_us, now_us + ASK_US, lambda _: None)
 
-    def ask(
-        self, op: Op, *fields: Any, then: Callable[[tuple[Any, ...]], None] | None = None
-    ) -> None:
+    def ask(self, op: Op, *fields: Any, then: Callable[[Answer], None] | None = None) -> None:
         """Send a raw request, bypassing the client's handles.
 
         `then` receives the answer if it is final.
         """
 
         def done(answer: Any) -> None:
-            if then is not None and isinstance(answer, tuple) and answer[2]:
+            if then is not None and isinstance(answer, Answer) and answer.final:
                 then(answer)
 
         if op == Op.RELEASE:
@@ -215,8 +214,8 @@ class SimClient(SimProcess[ClientSession]):
         """Ask whether a token is the current grant, and record the answer in the history."""
         called_us = self._world.now_us
 
-        def record(answer: tuple[Any, ...]) -> None:
-            held = answer[1] in (Status.OK, Status.OFFERED)
+        def record(answer: Answer) -> None:
+            held = answer.status in (Status.OK, Status.OFFERED)
             self._record("check", resource, token, called_us, "OK" if held else "NOT_HELD")
 
         self.ask(Op.CHECK, resource, token, then=record)

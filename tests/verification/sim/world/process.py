@@ -4,10 +4,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-from raftlock.client.core.core import ClientSession
-from raftlock_wire.codec import pack, unpack
+from raftlock.client.core.core import HELLO_ID, ClientSession
+from raftlock.client.net.connection import answer_in
+from raftlock_wire.answers import Welcome
 from raftlock_wire.membership import Membership
-from raftlock_wire.status import Status
+from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 from tests.verification.sim.profiles import FAULTS_US
 from tests.verification.sim.world.client_link import SimLink
 from tests.verification.sim.world.node import SimNode
@@ -119,7 +121,7 @@ class SimProcess[Core: ClientSession](ABC):
 
     def send(self, messages: list[tuple[object, ...]]) -> None:
         """Write a frame to the connection."""
-        self._cluster.to_node(self, self._node, self._conn_id, pack(messages))
+        self._cluster.to_node(self, self._node, self._conn_id, pack_own(messages))
 
     def drop(self, pause_us: int = 0) -> None:
         """Close the connection, and reconnect after `pause_us` or soon."""
@@ -156,8 +158,8 @@ class SimProcess[Core: ClientSession](ABC):
         if self._greeted:
             self._run(self._link._received, payload)
         else:
-            hello = unpack(payload)[1]
-            if hello[0] == 0 or hello[1] != Status.OK:
+            hello = answer_in(payload, Op.HELLO, HELLO_ID)
+            if not isinstance(hello, Welcome):
                 self.drop()
                 return
             self._link.connect()

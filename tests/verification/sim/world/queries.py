@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from raftlock_wire.answers import Answer, Description, LockFound, LockPage
 from raftlock_wire.messages import GrantState, ListBy, Op
-from raftlock_wire.status import Status
 from tests.verification.checks.invariants import Violation
 from tests.verification.model import Model
 from tests.verification.sim.world.client import SimClient
@@ -82,10 +82,10 @@ class Questions:
         resource, stale = self._rng.choice(self._resources), self._rng.random() < 0.25
         self._client.ask(Op.GET, resource, stale, then=self._got)
 
-    def _got(self, answer: tuple[Any, ...]) -> None:
-        if answer[1] != Status.OK or answer[4] is None:
+    def _got(self, answer: Answer) -> None:
+        if not isinstance(answer, LockFound) or answer.lock is None:
             return
-        resource, state, token, *_ = answer[4]
+        resource, state, token = answer.lock.resource, answer.lock.state, answer.lock.token
         if self._rng.random() < (0.3 if state == GrantState.OFFERED else 0.04):
             self._client.force(resource, token, now=self._rng.random() < 0.3)
         elif self._rng.random() < 0.1:
@@ -113,8 +113,8 @@ class Questions:
         if page > PAGES_MAX:
             raise Violation("all answered", f"the pages of {query} do not get past {cursor!r}")
 
-        def next_page(answer: tuple[Any, ...]) -> None:
-            following = answer[1] == Status.OK and answer[5 if query[0] is Op.LIST else 9]
+        def next_page(answer: Answer) -> None:
+            following = answer.cursor if isinstance(answer, LockPage | Description) else ""
             if following and not self._client.stopping:
                 self._page(query, following, limit, stale=stale, page=page + 1)
 
