@@ -148,6 +148,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.WatchAck:      Operation(LOCAL, P.NONE),
 
     r.NodeStatus:    Operation(LOCAL, P.NONE),
+    r.NodeDetails:   Operation(LOCAL, P.READ, sheddable=True, rated=True),
     r.Members:       Operation(MEMBERS, P.NONE),
     r.IdentifyNode:  Operation(LOCAL, P.MEMBERS),
     r.AddMember:     Operation(MEMBERS, P.MEMBERS),

@@ -25,6 +25,7 @@ from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.consensus import Consensus
+from raftlock.replica.details import details
 from raftlock.replica.disk.commit_notes import CommitNotes
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
@@ -42,6 +43,7 @@ from raftlock.replica.members.transfers import Transfers
 from raftlock.replica.members.upgrades import Upgrades
 from raftlock.replica.members.versions import MemberVersions
 from raftlock.replica.peers import PeerInput
+from raftlock.replica.sampler import Sampler
 from raftlock.replica.scheduler import Scheduler
 from raftlock.replica.shards import placement_of
 from raftlock.replica.status import ReplicaStatus
@@ -87,6 +89,7 @@ class Components:
         self._build_leader()
         self._build_members(version_max=max(table.versions))
         self._build_apply(table, applied.index if applied is not None else Index(0))
+        self.sampler = Sampler(self._scheduler, self)
         self._build_admission()
         self._build_consensus()
 
@@ -308,6 +311,7 @@ class Components:
             watches=self.watches,
             key_watches=self.key_watches,
             status=self.status.report,
+            details=partial(details, self, self.sampler.samples),
             outbox=self.outbox,
             refusals=self.refusals,
             counters=self.counters,

@@ -17,6 +17,7 @@ from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.members.removal import Removal
 from raftlock.replica.members.transfers import Transfers
+from raftlock.telemetry.counters import Counters
 from raftlock_wire.ids import NO_NODE, NodeId
 
 ROLES = (*(role.name.lower() for role in Role), "learner", "removed")
@@ -27,6 +28,7 @@ class ReplicaView(Protocol):
     """The parts of `Replica` that its status is read from."""
 
     config: ReplicaConfig
+    counters: Counters | None
     raft: Raft
     clock: LeaseClock
     admission: Admission
@@ -53,6 +55,13 @@ class ReplicaView(Protocol):
         """Return whether this shard is in a set, but may have been replaced."""
 
 
+def out_of_space(replica: ReplicaView) -> str:
+    """Return what is out of space, or "". A leader refuses acquires with this reason."""
+    if not replica.log_writer.room:
+        return DISK_FULL
+    return AUDIT_FULL if replica.recorder.full else ""
+
+
 class ReplicaStatus:
     """Reports the state of one replica."""
 
@@ -69,7 +78,7 @@ class ReplicaStatus:
         oldest = replica.recorder.oldest
         preference = config.leader_preference
         optional: dict[str, int | str] = {
-            "full": self._full(),
+            "full": out_of_space(replica),
             "draining": replica.transfers.draining,
             "leader_preference": "" if preference == "neutral" else preference,
             "unconfirmed": replica.is_unconfirmed,
@@ -82,6 +91,10 @@ class ReplicaStatus:
             "audit_first_index": oldest.entry_index if oldest else 0,
             "audit_first_us": oldest.wall_us if oldest else 0,
         }
+        if not replica.leadership.serving:
+            now_us, fresh_us = replica.clock.read_us or 0, replica.applier.fresh_us
+            optional["age_ms"] = max(0, now_us - fresh_us) // 1_000 if fresh_us else 0
+            optional["never_current"] = not fresh_us
         shard: dict[str, int | str] = {}
         if (place := replica.placement) is not None:
             shard = {"shard": place.shard, "shard_count": place.count, "set_id": place.set_id}
@@ -104,21 +117,16 @@ class ReplicaStatus:
             "table_size_max": table.settings.size_limit,
             "voters": len(raft.membership.voters),
             "voters_up": self._voters_up(),
+            "election_min_ms": config.election_min_us // 1_000,
+            **({"audit_index": replica.recorder.recorded_index} if replica.recorder.on else {}),
             **{name: value for name, value in optional.items() if value},
             **shard,
         }
 
     def could_lead(self) -> bool:
         """Return whether this node would serve well as the leader."""
-        return (
-            not self._full() and self._voters_up() > len(self._replica.raft.membership.voters) // 2
-        )
-
-    def _full(self) -> str:
-        """Return what is out of space, or "". A leader refuses acquires with this reason."""
-        if not self._replica.log_writer.room:
-            return DISK_FULL
-        return AUDIT_FULL if self._replica.recorder.full else ""
+        voters = self._replica.raft.membership.voters
+        return not out_of_space(self._replica) and self._voters_up() > len(voters) // 2
 
     def _voters_up(self) -> int:
         """Count this node and the voters that keep up with it (leader) or are reachable (follower)."""

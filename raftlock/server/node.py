@@ -192,6 +192,7 @@ class Node:
         self._replica.outbox.unread_size = self._unread_size
         self.reloader.attach(self._replica)
         self.runner = TimedRunner(self._store.store)
+        self._replica.sampler.syncs = self.runner.syncs
         self._disk = DiskThread(
             self.runner, name="raftlock-disk", done=self._job_done, failed=self.fail
         )

@@ -69,7 +69,7 @@ class Counters:
         self.rounds = Histogram(DURATION_US)
         self.entries_applied = 0
         self.activity: deque[Period] = deque(maxlen=ACTIVITY_PERIODS_MAX)
-        """The latest periods of this leadership. The web page's sampler fills it."""
+        """The latest periods of this leadership. The replica's sampler fills it."""
         self.answered_since: list[int] = []
         """For each batch answered in this turn, when its first request arrived."""
         self._batch_since_us: int | None = None

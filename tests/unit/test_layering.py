@@ -87,6 +87,7 @@ REPLICA_LAYERS = [
     "watches",
     "admission",
     "consensus peers status",
+    "details sampler",
     "components",
     "replica",
 ]

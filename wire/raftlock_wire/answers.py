@@ -448,7 +448,7 @@ class Period(Record, kw_only=True):
 
 
 class ShardPeriod(Period, kw_only=True):
-    """The same in a set of shards, with what the other shards' nodes cannot read from their own tables."""
+    """The same in a set of shards, with figures of the leader's table."""
 
     grants: int | None = None
     locks: int | None = None
@@ -459,6 +459,39 @@ class ShardPeriod(Period, kw_only=True):
 class MembersAndActivity(MemberList, kw_only=True):
     activity: Sequence[Period]
     """Consecutive periods, the latest last."""
+
+
+class Sample(Record, kw_only=True):
+    """What one node saw in ACTIVITY_PERIOD_S seconds. Figures of its table are None unless that was current."""
+
+    applied_index: int
+    grants: int | None
+    locks: int | None
+    waiters: int | None
+    sync_p99_us: int | None
+    led: Period | None
+    """None unless this node was the leader."""
+
+
+class LockSummary(Record, kw_only=True):
+    resource: str
+    holders: int
+    waiters: int
+    owner: str | None
+    """Of the oldest holder, as is `since_us`. None if the lock is free."""
+    since_us: int
+
+
+class Details(Answer, kw_only=True):
+    """The answer to NODE_DETAILS."""
+
+    summaries: Sequence[LockSummary]
+    sampled: bool
+    """Whether the node has more queues than it compared."""
+    samples: Sequence[Sample | None]
+    """The latest last. None for a period in which the node stood still."""
+    peers: Sequence[tuple[int, str, bool]]
+    """(node id, client address, whether this node reaches it) of each other member."""
 
 
 # Events

@@ -140,6 +140,13 @@ def _holding(field: str, value: Any, _previous: Any) -> None:
         _number("token", token, None)
 
 
+def _resources(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not tuple or len(value) > limits.CLAIMS_MAX:
+        raise BadField(field, f"not a list of at most {limits.CLAIMS_MAX} resources")
+    for resource in value:
+        _resource(field, resource, None)
+
+
 def _metadata(field: str, value: Any, _previous: Any) -> None:
     if value is None:
         return
@@ -268,6 +275,7 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "reason": _reason,
     },
     Op.CONFIRM_SHARD: {"reason": _reason},
+    Op.NODE_DETAILS: {"resources": _resources},
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 

@@ -69,7 +69,10 @@ ADDRESS_SIZE_MAX = 261
 """A name of 253 bytes, a colon and a port; an IPv6 address in brackets is shorter."""
 ACTIVITY_PERIOD_S = 10
 ACTIVITY_PERIODS_MAX = 90
-"""Periods of the leader's activity in an answer to MEMBERS."""
+"""Periods of the leader's activity in an answer to MEMBERS, and samples in one to NODE_DETAILS."""
+QUEUES_COMPARED_MAX = 20_000
+LONGEST_QUEUES_MAX = 8
+"""NODE_DETAILS returns this many of the queues that it compares."""
 MEMBERS_MAX = 32
 """Members, including learners. Each gets every entry, and is listed in every hello."""
 REMOVED_KEPT_MAX = 64

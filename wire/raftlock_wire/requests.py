@@ -311,6 +311,11 @@ class NodeStatus(Request, tag=int(Op.NODE_STATUS)):
     pass
 
 
+class NodeDetails(Request, tag=int(Op.NODE_DETAILS)):
+    resources: tuple[str, ...]
+    """Empty for those with the longest queues."""
+
+
 class Members(Request, tag=int(Op.MEMBERS)):
     pass
 

@@ -9,7 +9,6 @@ from raftlock.gateways.http.hosts import HostSettings
 from raftlock.gateways.ports import Priority
 from raftlock.gateways.shards.router import RouterHost
 from raftlock.telemetry.exposition import Samples
-from raftlock.telemetry.histogram import Histogram
 from raftlock.transport.hosts import Networks
 
 
@@ -50,12 +49,6 @@ class ConnectionBudget(ConnectionLimit, Protocol):
         """Return the number of requests in progress at which those of this priority are refused."""
 
 
-class DiskTimes(Protocol):
-    """The measurements of the node's disk."""
-
-    syncs: Histogram
-
-
 class HttpHost(RouterHost, Protocol):
     """The node as the HTTP gateway sees it."""
 
@@ -66,10 +59,6 @@ class HttpHost(RouterHost, Protocol):
     @property
     def descriptors(self) -> ConnectionBudget:
         """Return the limits on connections and requests."""
-
-    @property
-    def runner(self) -> DiskTimes | None:
-        """Return what times the disk, or None while the node has no cluster."""
 
     @property
     def stopping(self) -> bool:

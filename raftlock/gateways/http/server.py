@@ -33,6 +33,8 @@ from raftlock.gateways.local.model import Caller
 from raftlock.gateways.ports import Priority
 from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web.handlers import PageHandlers
+from raftlock.gateways.web.visit import OwnNode
+from raftlock.replica.access.authorization import Rights
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
@@ -79,13 +81,13 @@ class HttpServer:
         WatchHandler(self._router, node.descriptors).add_to(self._routes)
         RecordsHandler(self._router, self._oldest_record).add_to(self._routes)
         NodeHandlers(node, self._router, exposition).add_to(self._routes)
-        self._page = PageHandlers(node, self._router)
-        self._page.add_to(self._routes)
+        self._hosts = HostCheck(node.config)
+        own = OwnNode(node.config.node_id, node.config.shard)
+        PageHandlers(self._router, self._hosts, self._identify, own).add_to(self._routes)
         # A disconnect cancels the handler, which is how a waiting acquire is withdrawn and a watch is closed.
         self._runner = web.ServerRunner(
             web.Server(self._serve, handler_cancellation=True), shutdown_timeout=STOP_TIMEOUT_S
         )
-        self._hosts = HostCheck(node.config)
         self._guards: Guards | None = None
         self._close_port: Callable[[], None] | None = None
         self._in_progress = 0
@@ -97,7 +99,6 @@ class HttpServer:
     async def start(self) -> None:
         """Start listening, or raise OSError."""
         await self._runner.setup()
-        self._page.start()
         server = self._runner.server
         assert server is not None
         bad_http = partial(self._node.count_http_refusal, "bad_http")
@@ -131,11 +132,22 @@ class HttpServer:
         """Stop listening, and cancel the requests in progress."""
         if self._close_port is not None:
             self._close_port()
-        self._page.stop()
         await self._runner.cleanup()
         await self._router.stop()
 
     # Requests
+
+    async def _identify(self, caller: Caller) -> tuple[str, Rights | None]:
+        """Return the principal and the rights of a visitor of the web page, or raise `NotServed`."""
+
+        def of_connection(conn_id: int) -> tuple[str, Rights | None]:
+            replica = self._node.replica
+            origin = None if replica is None else replica.clients.local.get(conn_id)
+            if origin is None:
+                raise NotServed(unknown=False, why="the node dropped the request")
+            return origin.principal, origin.rights
+
+        return await self._router.local.authenticate(caller, of_connection)
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer a request with its ID, and track it for the connection guard and the metrics."""

@@ -6,10 +6,12 @@ and forwarded to the leader like any other request. It returns a type from `mode
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
+
+from msgspec import convert
 
 from raftlock.gateways.local.acquire import Acquisition
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
@@ -110,7 +112,7 @@ class LocalClient:
         )
         self._key_namespace = key_namespace
         self._admit = admit
-        self._cluster_id = cluster_id
+        self.cluster_id = cluster_id
         self.clock = clock
         self._nonces = nonces
         self._withdrawals: set[asyncio.Task[None]] = set()
@@ -312,7 +314,7 @@ class LocalClient:
     async def watch(self, request: WatchRequest, caller: Caller) -> LocalWatch:
         """Open a watch, which the gateway must close."""
         self._admit(caller, Priority.WAIT)
-        watch = LocalWatch(self._pool.open(caller), self._cluster_id())
+        watch = LocalWatch(self._pool.open(caller), self.cluster_id())
         try:
             await watch.open(request)
         except BaseException:
@@ -381,6 +383,16 @@ class LocalClient:
         reply.expect(Status.OK)
         return reply.read(answers.NamedValues).values
 
+    async def details(
+        self, resources: Sequence[str], caller: Caller, *, within_s: float
+    ) -> answers.Details:
+        """Return the samples and peers of the node that serves this client, with these locks or else the most contended."""
+        with self._connected(caller, Priority.ORDINARY) as (connection, _):
+            until_s = self.clock() + within_s
+            reply = await connection.call(Op.NODE_DETAILS, resources, until_s=until_s)
+        reply.expect(Status.OK)
+        return convert(reply.array, answers.Details)
+
     async def authenticate[T](self, caller: Caller, inspect: Callable[[int], T]) -> T:
         """Have the node check the caller's credentials, and return `inspect` of the ID of the accepted connection."""
         with self._connected(caller, Priority.ORDINARY) as (connection, until_s):
@@ -415,7 +427,7 @@ class LocalClient:
         A JWT counts only by its principal, so that a retry with a refreshed one keeps its place in the queue.
         """
         digest = hashlib.blake2b(digest_size=16, person=self._key_namespace)
-        parts = [self._cluster_id(), connection.principal, key]
+        parts = [self.cluster_id(), connection.principal, key]
         if caller.credentials is not None and connection.principal == caller.principal:
             parts.append(caller.credentials)
         for part in parts:

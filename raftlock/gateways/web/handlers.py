@@ -1,7 +1,7 @@
 """The page's endpoints: its frame, its static files, the current view, and force-release."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from http import HTTPStatus
 
@@ -12,19 +12,19 @@ from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.http.parsing import bodies
 from raftlock.gateways.http.parsing.fields import up_to
 from raftlock.gateways.http.parsing.queries import query_of, shard
-from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem, bad_field, problem_of
 from raftlock.gateways.http.routes import GET, POST, Routes
 from raftlock.gateways.local.errors import NotServed, Refused
+from raftlock.gateways.local.model import Caller
 from raftlock.gateways.shards.router import Router, together
 from raftlock.gateways.web import safety
 from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
-from raftlock.gateways.web.sampler import Sampler
 from raftlock.gateways.web.views import charts, lock, nodes, search, shards
 from raftlock.gateways.web.views.audit_budget import AuditBudget
 from raftlock.gateways.web.views.contention import Contention
 from raftlock.gateways.web.views.history import Histories
-from raftlock.gateways.web.visit import Visit, begin
+from raftlock.gateways.web.visit import OwnNode, Visit
+from raftlock.replica.access.authorization import Rights
 from raftlock_wire.limits import NUMBER_MAX
 
 type View = tuple[str, dict[str, object]]
@@ -32,15 +32,23 @@ type View = tuple[str, dict[str, object]]
 
 
 class PageHandlers:
-    """Serves the web page of one node."""
+    """Serves the web page."""
 
-    def __init__(self, node: HttpHost, router: Router) -> None:
-        self._node = node
+    def __init__(
+        self,
+        router: Router,
+        hosts: HostCheck,
+        identify: Callable[[Caller], Awaitable[tuple[str, Rights | None]]],
+        own: OwnNode | None,
+    ) -> None:
+        """`identify` returns a caller's principal and rights, or raises `NotServed`. A separate gateway has no `own`."""
         self._router = router
-        self._hosts = HostCheck(node.config)
-        self._sampler = Sampler(node)
+        self._hosts = hosts
+        self._identify = identify
+        self._own = own
+        self._served_by = "node" if own else "gateway"
         budget = AuditBudget()
-        self._contention = Contention(budget, self._sampler)
+        self._contention = Contention(budget)
         self._histories = Histories(budget)
         self._loading: asyncio.Future[Renderer] | None = None
 
@@ -52,19 +60,11 @@ class PageHandlers:
         for name in STATIC_TYPES:
             routes.add(GET, f"/web/{name}", partial(self.static, name))
 
-    def start(self) -> None:
-        """Start sampling for the charts."""
-        self._sampler.start()
-
-    def stop(self) -> None:
-        """Stop sampling."""
-        self._sampler.stop()
-
     async def frame(self, request: web.BaseRequest) -> web.Response:
         """GET /: the same for everybody, with nothing about the cluster."""
         renderer = await self._renderer()
         on_locks = "lock" in request.query or request.query.get("view") == "locks"
-        return _html(renderer.render("frame", on_locks=on_locks))
+        return _html(renderer.render("frame", on_locks=on_locks, served_by=self._served_by))
 
     async def static(self, name: str, request: web.BaseRequest) -> web.Response:
         """GET /web/NAME."""
@@ -77,26 +77,42 @@ class PageHandlers:
     async def view(self, request: web.BaseRequest) -> web.Response:
         """GET /web/view?…: the contents for the query of the page's own URL."""
         safety.require_own_page(request)
+        return _html(*await self.render_view(caller_of(request), request.rel_url.raw_query_string))
+
+    async def render_view(
+        self, caller: Caller, raw_query: str
+    ) -> tuple[bytes, int, dict[str, str]]:
+        """Return a view's HTML, status and further headers."""
         renderer = await self._renderer()
         visit, status = None, int(HTTPStatus.OK)
         headers: dict[str, str] = {}
         try:
-            visit = await begin(self._node, self._router, caller_of(request))
-            query = query_of(request.rel_url.raw_query_string)
-            visit = visit.on(self._shard_in_view(query))
+            visit = await self._begin(caller)
+            query = query_of(raw_query)
+            visit = visit.on(self._shard_in_view(query, visit.shard))
             template, values = await self._view(visit, query)
         except (Problem, Refused, NotServed) as error:
             # Only the texts are kept: an exception in a variable of this frame would be in a cycle with it.
             status, headers, (template, values) = self._failure(error)
-        own_shard = self._router.own if self._router.count > 1 else None
-        values |= {"node_id": self._node.config.node_id, "own_shard": own_shard, "visit": visit}
-        return _html(renderer.render(template, **values), status, headers)
+        own_shard = self._own.shard if self._own and self._router.count > 1 else None
+        values |= {"own": self._own, "own_shard": own_shard, "served_by": self._served_by}
+        return renderer.render(template, visit=visit, **values), status, headers
 
-    def _shard_in_view(self, query: Mapping[str, str]) -> int:
+    async def _begin(self, caller: Caller) -> Visit:
+        if self._awaits_cluster():
+            raise Problem("unavailable", "this node has no cluster yet")
+        principal, rights = await self._identify(caller)
+        own_shard = self._own.shard if self._own else None
+        return Visit(self._router, own_shard or 0, own_shard, caller, principal, rights)
+
+    def _awaits_cluster(self) -> bool:
+        return self._own is not None and not self._router.clients[self._own.shard].cluster_id()
+
+    def _shard_in_view(self, query: Mapping[str, str], default: int) -> int:
         if "lock" in query:
             return self._router.number_of(query["lock"])
         chosen = None if "view" in query else shard(query, self._router.count)
-        return self._router.own if chosen is None else chosen
+        return default if chosen is None else chosen
 
     async def _view(self, visit: Visit, query: Mapping[str, str]) -> View:
         if visit.must_sign_in or (query.get("view") == "sign-in" and not visit.caller.credentials):
@@ -109,11 +125,14 @@ class PageHandlers:
         await together([one.confirm() for one in visits])
         if query.get("view") == "locks":
             return "search", {"search": await search.find(visit, visits, query)}
-        values: dict[str, object] = {"set": shards.summary(visits), "health": nodes.health(visit)}
-        if visit.status:
-            samples = self._sampler.samples if visit.is_own else None
-            values["contended"] = await self._contention.top(visit)
-            values["charts"] = charts.charts(samples, visit.cluster)
+        details = await visit.details() if visit.status else None
+        samples, peers = (details.samples, details.peers) if details else ((), ())
+        values: dict[str, object] = {
+            "set": shards.summary(visits),
+            "health": nodes.health(visit, peers),
+            "contended": await self._contention.top(visit, details) if details else None,
+            "charts": charts.charts(visit.status.get("id", 0), samples, visit.cluster),
+        }
         return "overview", values
 
     def _failure(self, error: Problem | Refused | NotServed) -> tuple[int, dict[str, str], View]:
@@ -121,7 +140,7 @@ class PageHandlers:
         view: View = "problem", {"kind": problem.kind, "detail": problem.detail}
         if problem.status == HTTPStatus.UNAUTHORIZED:
             view = "sign_in", {"refusal": problem.detail}
-        elif self._node.replica is None:
+        elif self._awaits_cluster():
             view = "problem", {"kind": "no-cluster", "detail": ""}
         return problem.status, problem.headers(), view
 

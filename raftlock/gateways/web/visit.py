@@ -1,33 +1,40 @@
 """What every view begins with: who is looking, and whether the shard in view can be reached and has a leader."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
-from time import monotonic_ns, time_ns
+from time import time_ns
+from typing import NamedTuple
 
-from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.errors import InvalidCredentials, NotServed, Overloaded
+from raftlock.gateways.local.errors import InvalidCredentials, NotServed, Overloaded, Refused
 from raftlock.gateways.local.model import Caller, Members, NodeStatus
 from raftlock.gateways.shards.router import Router
 from raftlock.replica.access.authorization import Rights, denied
-from raftlock.replica.replica import Replica
+from raftlock_wire.answers import Details
 from raftlock_wire.requests import Describe, ForceRelease, Request
 
 CONFIRM_S = 1.5
-"""How long a majority has to confirm the leader, before the page says that this node is cut off."""
+"""How long a majority has to confirm the leader, before the page says that a node is cut off."""
 BEHIND_MS = 2_000
-"""The age from which the page says that this node's table is out of date."""
+"""The age from which the page says that a node's table is out of date."""
 
 
-@dataclass(slots=True, kw_only=True)
+class OwnNode(NamedTuple):
+    """The node that runs this gateway."""
+
+    id: int
+    shard: int
+
+
+@dataclass(slots=True)
 class Visit:
     """One refresh of one page, as far as it concerns one shard."""
 
     router: Router
     shard: int
+    own_shard: int | None
+    """None in a separate gateway."""
     caller: Caller
-    replica: Replica
-    """This node's, whichever the shard."""
     principal: str
     rights: Rights | None
     """None if there is no access file."""
@@ -35,7 +42,7 @@ class Visit:
     """None if the shard's node is cut off."""
     why_cut_off: str = ""
     status: NodeStatus = field(default_factory=dict)
-    """Of this node, or of the one through which it reaches the shard. Empty if it reaches none."""
+    """Of the node through which the gateway reaches the shard. Empty if it reaches none."""
 
     def on(self, shard: int) -> Visit:
         """Return the same visit to another shard. `confirm` must follow."""
@@ -53,13 +60,23 @@ class Visit:
 
     @property
     def is_own(self) -> bool:
-        """Return whether the shard is this node's."""
-        return self.shard == self.router.own
+        """Return whether the shard is that of the gateway's own node."""
+        return self.shard == self.own_shard
+
+    @property
+    def is_primary(self) -> bool:
+        """Return whether the whole page depends on this shard."""
+        return self.is_own or not self.is_sharded
+
+    @property
+    def node_name(self) -> str:
+        """Return what the page calls the shard's node."""
+        return f"node {self.status['id']}" + ("" if self.is_primary else f" of shard {self.shard}")
 
     @property
     def has_audit(self) -> bool:
         """Return whether the shard's node keeps an audit log."""
-        return self.replica.recorder.on if self.is_own else "audit_first_index" in self.status
+        return "audit_index" in self.status or "audit_first_index" in self.status
 
     @property
     def now_us(self) -> int:
@@ -93,24 +110,12 @@ class Visit:
         return self.rights is None or not denied(request, self.rights, ())
 
     @property
-    def age_ms(self) -> int | None:
-        """Return how long ago this node's table was known to be current. None: not since it started."""
-        fresh_us = self.replica.applier.fresh_us
-        if self.replica.serving and self.cluster is not None:
-            return 0
-        return max(0, (monotonic_ns() // 1_000 - fresh_us) // 1_000) if fresh_us else None
-
-    @property
     def is_behind(self) -> bool:
-        """Return whether the view is of this node's own table, and that is out of date."""
-        return self.is_own and (self.age_ms is None or self.age_ms > BEHIND_MS)
+        """Return whether the table of the shard's node is out of date."""
+        return "never_current" in self.status or self.status.get("age_ms", 0) > BEHIND_MS
 
     async def confirm(self) -> None:
-        """Ask the leader for the members. A node can believe in a leader that has lost its majority."""
-        await (self._confirm_own() if self.is_own else self._confirm_other())
-
-    async def _confirm_other(self) -> None:
-        """Whatever keeps another shard from answering, the rest of the page must not fail."""
+        """Get the node's status, and ask the leader for the members: a node can believe in one without a majority."""
         until_s = self.router.clock() + CONFIRM_S
         try:
             self.status = await self.client.status(self.caller, within_s=CONFIRM_S)
@@ -120,39 +125,15 @@ class Visit:
             else:
                 self.why_cut_off = "it reaches no leader"
         except NotServed as error:
-            self.why_cut_off = error.why.removeprefix(self.router.label(self.shard))
-
-    async def _confirm_own(self) -> None:
-        try:
-            if self.replica.ready:
-                self.cluster = await self.client.members(self.caller, within_s=CONFIRM_S)
-            else:
-                self.why_cut_off = "it reaches no leader"
-        except InvalidCredentials, Overloaded:
-            raise
-        except NotServed as error:
-            if error.retry_after_ms:
-                # An overloaded leader has answered, so this node is not cut off.
+            # An overloaded leader has answered, so its node is not cut off.
+            is_refusal = error.retry_after_ms or isinstance(error, InvalidCredentials | Overloaded)
+            if self.is_primary and (is_refusal or not self.status):
                 raise
             self.why_cut_off = error.why.removeprefix(self.router.label(self.shard))
-        self.status = self.replica.status.report()
 
-
-async def begin(node: HttpHost, router: Router, caller: Caller) -> Visit:
-    """Authenticate a caller on this node's shard, or raise `NotServed`."""
-    return await router.local.authenticate(caller, partial(_visit_of, node, router, caller))
-
-
-def _visit_of(node: HttpHost, router: Router, caller: Caller, conn_id: int) -> Visit:
-    replica = node.replica
-    origin = None if replica is None else replica.clients.local.get(conn_id)
-    if replica is None or origin is None:
-        raise NotServed(unknown=False, why="the node dropped the request")
-    return Visit(
-        router=router,
-        shard=router.own,
-        caller=caller,
-        replica=replica,
-        principal=origin.principal,
-        rights=origin.rights,
-    )
+    async def details(self, names: Sequence[str] = ()) -> Details | None:
+        """Ask the shard's node for its details. The page can do without them, so a refusal returns None."""
+        try:
+            return await self.client.details(names, self.caller, within_s=CONFIRM_S)
+        except Refused, NotServed:
+            return None

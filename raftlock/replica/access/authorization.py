@@ -15,6 +15,7 @@ from raftlock_wire.requests import (
     AuditRead,
     CompactKeys,
     List,
+    NodeDetails,
     ReadKeys,
     Renew,
     Request,
@@ -144,6 +145,8 @@ def names_only(request: Any, prefixes: tuple[str, ...]) -> bool:
         return all(resource.startswith(prefixes) for resource, _ in request.leases)
     if type(request) is AcquireClaims:
         return all(claim.resource.startswith(prefixes) for claim in request.claims)
+    if type(request) is NodeDetails:
+        return all(resource.startswith(prefixes) for resource in request.resources)
     return bool(request.resource.startswith(prefixes))
 
 

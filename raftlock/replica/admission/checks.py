@@ -87,7 +87,7 @@ class Checks:
             ),
             (kinds_where(lambda op: op.route is Route.LOG and op.since > 1), self._check_version),
             (kinds_where(lambda op: op.sheddable), budget.shed_load),
-            (kinds_where(lambda op: op.sheddable and op.route is Route.READ), budget.shed_pages),
+            (kinds_where(lambda op: op.sheddable and op.route is not Route.LOG), budget.shed_pages),
             (kinds_where(lambda op: op.route is Route.RENEW), budget.shed_renewals),
             # Last, because it reserves a part of the quota for what it lets through.
             (_ALL, quotas.check),

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from raftlock.locks.keys.reads import KeyReads
 from raftlock.locks.operations import OPERATIONS, Route
+from raftlock.replica.access.authorization import Rights
 from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.admission.refusal_counts import RefusalCounts
 from raftlock.replica.apply.applier import Applier
@@ -24,6 +25,7 @@ from raftlock_wire.requests import (
     Hello,
     IdentifyNode,
     List,
+    NodeDetails,
     NodeStatus,
     ReadKeys,
     ReportRefusal,
@@ -55,6 +57,7 @@ class LocalRequests:
         watches: Watches,
         key_watches: KeyWatches,
         status: Callable[[], StatusReport],
+        details: Callable[[NodeDetails, Rights | None], Answer],
         outbox: Outbox,
         refusals: RefusalCounts,
         counters: Counters | None,
@@ -66,6 +69,7 @@ class LocalRequests:
         self._watches = watches
         self._key_watches = key_watches
         self._status = status
+        self._details = details
         self._outbox = outbox
         self._refusals = refusals
         self._counters = counters
@@ -100,6 +104,8 @@ class LocalRequests:
             elif type(request) is NodeStatus:
                 self._report = self._report or self._status()
                 answer = NamedValues(id=request.id, values=self._report)
+            elif type(request) is NodeDetails:
+                answer = self._details(request, origin.rights)
             elif isinstance(request, (Get, Describe, List)):
                 answer = self._read_stale(request)
             elif type(request) is ReadKeys:

@@ -8,8 +8,8 @@ from raftlock.replica.clients.decode import Message
 from raftlock.replica.clients.key_writes import classify_write
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.codec import array_body_offset, array_header, split_array
-from raftlock_wire.limits import LIST_PAGE_MAX
-from raftlock_wire.requests import AcquireClaims, Describe, List, Request, WriteKeys
+from raftlock_wire.limits import LIST_PAGE_MAX, PAGES_PER_CONNECTION_MAX
+from raftlock_wire.requests import AcquireClaims, Describe, List, NodeDetails, Request, WriteKeys
 
 QUEUE_FULL = "queue"
 DISK_FULL = "disk"
@@ -117,6 +117,9 @@ def page_rows(request: Request) -> int:
     """Return what a request takes of the budget for pages. A list searches, so it counts in full."""
     if type(request) is Describe:
         return request.limit
+    if type(request) is NodeDetails:
+        # Without names, it compares queues, which takes as long as several pages.
+        return len(request.resources) or PAGES_PER_CONNECTION_MAX * LIST_PAGE_MAX
     return LIST_PAGE_MAX if type(request) is List else 0
 
 

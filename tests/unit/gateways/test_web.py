@@ -8,11 +8,10 @@ from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.local.model import GetResult, LockPage, Members
 from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web import wording
-from raftlock.gateways.web.sampler import Sample
 from raftlock.gateways.web.views import charts, history, nodes, search
 from raftlock.locks.listing import FROM_THE_START
 from raftlock.telemetry.histogram import Histogram
-from raftlock_wire.answers import Period
+from raftlock_wire.answers import Period, Sample
 
 
 @pytest.mark.parametrize(
@@ -51,14 +50,15 @@ def test_quantiles_cover_only_the_latest_period():
     assert histogram.since(histogram.counts).quantile(0.5) is None
 
 
-def test_chart_has_a_gap_where_the_node_stalled(monkeypatch):
+def test_chart_has_a_gap_where_the_node_stalled():
     """It also joins the present leader's periods to those in which this node led."""
-    monkeypatch.setattr(charts.time, "monotonic", lambda: 1_009.0)
     led = Period(renewals=100, refusals=0, expiries=0, p50_us=1_000, p99_us=2_000)
-    samples = [Sample(end_s, 1, 5.0, 10, 0, None, led) for end_s in (960.0, 970.0, 1_000.0)]
+    sample = Sample(applied_index=1, grants=50, locks=10, waiters=0, sync_p99_us=None, led=led)
     leaders = Period(renewals=50, refusals=0, expiries=0, p50_us=None, p99_us=None)
 
-    rates, latency, held = charts.charts(samples, Members([], [leaders]))
+    rates, latency, held = charts.charts(
+        1, [sample, sample, None, None, sample], Members([], [leaders])
+    )
 
     assert (held.top, held.lines[0].path) == ("20", "M1000 500h0M727 500h0L636 500")
     assert (rates.lines[1].latest, rates.lines[1].path) == ("5", "M1000 750h0M727 500h0L636 500")
@@ -91,10 +91,8 @@ async def test_a_large_table_is_indexed_only_on_request_and_never_waited_for():
         return LockPage([], FROM_THE_START, 0)
 
     async def get(request, caller):
-        return GetResult(SimpleNamespace(resource=request.resource), None)
+        return GetResult(SimpleNamespace(resource=request.resource, token=0), None)
 
-    grants = SimpleNamespace(name_count=10_000_000, holder_count=lambda name: 1)
-    table = SimpleNamespace(grants=grants, index=SimpleNamespace(wants_turn=True))
     router = Router(
         None,
         own=0,
@@ -107,10 +105,8 @@ async def test_a_large_table_is_indexed_only_on_request_and_never_waited_for():
     )
     router.clients[0] = SimpleNamespace(list_locks=list_locks, get=get)
     visit = SimpleNamespace(
-        replica=SimpleNamespace(table=table),
         router=router,
-        is_sharded=False,
-        status={"id": 1},
+        status={"locks": 10_000_000},
         caller=None,
         readable=("",),
     )

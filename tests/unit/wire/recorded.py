@@ -576,6 +576,13 @@ def _links(r: Recorder) -> None:
         r.found.append(Recorded(name, request, frames[0]))
 
 
+def _details(r: Recorder) -> None:
+    session = r.session()
+    r.acquire("", (session, 0, 1), "order:1")
+    r.acquire("", (session, 1, 1), "order:1", wait_ms=5_000)
+    r.ask("node details", Op.NODE_DETAILS, ())
+
+
 _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _connection: Recorder,
     _sessions: Recorder,
@@ -603,6 +610,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _quotas: Recorder,
     _shards: lambda: Recorder(version=10, shard=0),
     _short_wait: lambda: Recorder(version=11),
+    _details: lambda: Recorder(3),
 }
 
 

@@ -49,6 +49,7 @@ USUAL: dict[Op, Message] = {
     Op.BACKUP: (31, 31, ""),
     Op.CONFIRM_SHARD: (61, 61, "power loss"),
     Op.REPLACE_SHARD: (60, 60, 1, f"{1:032x}", f"{2:032x}", "its disks are lost"),
+    Op.NODE_DETAILS: (64, 64, ("order:1",)),
 }
 
 
@@ -210,6 +211,8 @@ def bad_link_frames() -> dict[str, bytes]:
 
 def _array(field: Field, count: int) -> Message:
     """Return an array for a field, with so many elements."""
+    if field.name == "resources":
+        return ("r",) * count
     if field.name == "claims":
         return tuple((f"r{k}", 1, 1) for k in range(count))
     return ("cluster", 1, 0, 0)[:count] if field.name == "after" else (("r", 1),) * count

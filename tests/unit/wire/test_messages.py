@@ -55,6 +55,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.BACKUP: (31, 1, ""),
     Op.CONFIRM_SHARD: (61, 1, "power loss"),
     Op.REPLACE_SHARD: (60, 1, 0, "old", "new", "lost"),
+    Op.NODE_DETAILS: (64, 1, ("order:1",)),
 }
 BAD = [
     (Op.HELLO, 2, 0, "version_min"),

@@ -68,6 +68,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.NamedValues, Op.NODE_STATUS, "OK"),
     (answers.NamedValues, Op.SETTINGS, "OK"),
     (answers.NamedValues, Op.IDENTIFY_NODE, "OK"),
+    (answers.Details, Op.NODE_DETAILS, "OK"),
     (answers.MemberList, Op.MEMBERS, "OK"),
     (answers.Successor, Op.TRANSFER_LEADER, "OK"),
     (answers.MembersAndActivity, Op.MEMBERS, "OK"),
@@ -195,9 +196,10 @@ def test_lock_info_has_the_fields_of_its_table() -> None:
 
 
 def test_a_member_has_the_fields_of_its_table() -> None:
-    """It is what MEMBERS returns."""
+    """So have the other records within the answers to MEMBERS and NODE_DETAILS."""
     assert answers.MemberInfo.__struct_fields__ == tuple(field.name for field in DOCUMENT.member)
-    assert f"`[{', '.join(answers.Period.__struct_fields__)}]`" in document.PATH.read_text()
+    for record in (answers.Period, answers.Sample, answers.LockSummary):
+        assert f"`[{', '.join(record.__struct_fields__)}]`" in document.PATH.read_text()
     appended = answers.ShardPeriod.__struct_fields__[len(answers.Period.__struct_fields__) :]
     sentence = "appends `{}` (nil if unknown), and the `{}` and `{}` at".format(*appended)
     assert sentence in document.PATH.read_text()
@@ -224,6 +226,8 @@ def test_every_record_is_compared_with_the_document() -> None:
         answers.MemberInfo,
         answers.Period,
         answers.ShardPeriod,
+        answers.Sample,
+        answers.LockSummary,
         answers.Goodbye,
     }
 

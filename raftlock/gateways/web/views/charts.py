@@ -1,15 +1,13 @@
 """Line charts of the last quarter of an hour, as coordinates for SVG."""
 
 import math
-import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from raftlock.gateways.local.model import Members
-from raftlock.gateways.web.sampler import Sample
 from raftlock.gateways.web.wording import duration, number
-from raftlock_wire.answers import Period
-from raftlock_wire.limits import ACTIVITY_PERIOD_S, ACTIVITY_PERIODS_MAX
+from raftlock_wire.answers import Period, Sample
+from raftlock_wire.limits import ACTIVITY_PERIOD_S
 
 SIZE = 1_000
 """The width and the height of a chart's coordinates."""
@@ -37,25 +35,19 @@ class Chart(NamedTuple):
     lines: list[Line]
 
 
-def charts(samples: Sequence[Sample] | None, cluster: Members | None) -> list[Chart]:
-    """Return the overview's charts.
-
-    Only a leader sees requests, so those values come from it. For another shard this node has no `samples`, and all do.
-    """
-    own = _by_period(samples or ())
+def charts(node_id: int, samples: Sequence[Sample | None], cluster: Members | None) -> list[Chart]:
+    """Return the overview's charts from a node's samples. Only a leader sees requests, so those values come from it."""
+    own = [*reversed(samples)]
     led = [*reversed(cluster.activity)] if cluster else []
-    # From before the present leader's time, this node knows the periods in which it led.
+    # From before the present leader's time, the node knows the periods in which it led.
     periods = [*led, *(sample and sample.led for sample in own[len(led) :])]
     span_s = max(SPAN_MIN_S, math.ceil(len(periods) * ACTIVITY_PERIOD_S / 60) * 60)
-
-    def sampled(field: str, scale: float = 1) -> Values:
-        return _values(own, field, scale)
 
     def per_s(field: str) -> Values:
         return _values(periods, field, 1 / ACTIVITY_PERIOD_S)
 
     rates = {
-        "Grants": sampled("grants_per_s"),
+        "Grants": _values(own, "grants", 1 / ACTIVITY_PERIOD_S),
         "Renewals": per_s("renewals"),
         "Refused": per_s("refusals"),
         "Expired": per_s("expiries"),
@@ -63,29 +55,14 @@ def charts(samples: Sequence[Sample] | None, cluster: Members | None) -> list[Ch
     latency = {
         "Median": _values(periods, "p50_us", 1e-3),
         "p99": _values(periods, "p99_us", 1e-3),
-        "This disk, p99": sampled("sync_p99_us", 1e-3),
+        f"Node {node_id} disk, p99": _values(own, "sync_p99_us", 1e-3),
     }
-    held = {"Held": sampled("locks"), "Waiting": sampled("waiters")}
-    if samples is None:
-        rates["Grants"] = per_s("grants")
-        held = {"Held": _values(led, "locks", 1), "Waiting": _values(led, "waiters", 1)}
-        del latency["This disk, p99"]
+    held = {"Held": _values(own, "locks", 1), "Waiting": _values(own, "waiters", 1)}
     return [
         _chart("Rates, per second", rates, number, span_s),
         _chart("Write latency", latency, duration, span_s),
         _chart("Locks", held, number, span_s),
     ]
-
-
-def _by_period(samples: Sequence[Sample]) -> list[Sample | None]:
-    """Return the samples, the latest first, with None for the periods in which the node stood still."""
-    found: list[Sample | None] = []
-    later_s = time.monotonic() + ACTIVITY_PERIOD_S / 2
-    for sample in reversed(samples):
-        missed = int((later_s - sample.end_s) / ACTIVITY_PERIOD_S - 0.75)
-        found += [*[None] * min(missed, ACTIVITY_PERIODS_MAX), sample]
-        later_s = sample.end_s
-    return found[:ACTIVITY_PERIODS_MAX]
 
 
 def _values(records: Sequence[Sample | Period | None], field: str, scale: float) -> Values:

@@ -1,27 +1,16 @@
-"""The most contended locks: the longest queues now, and the names whose acquires were lately refused or queued.
+"""The most contended locks: the longest queues now, and the names whose acquires were lately refused or queued."""
 
-Only a shard's own nodes can compare its queues, so another shard's locks are found by their recent acquires alone.
-"""
-
-import asyncio
-import heapq
 import time
 from collections import Counter, OrderedDict, deque
-from itertools import islice
 from typing import NamedTuple
 
 from raftlock.gateways.local.errors import NotServed
-from raftlock.gateways.local.model import DescribeRequest
-from raftlock.gateways.shards.router import together
-from raftlock.gateways.web.sampler import Sampler
 from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
 from raftlock.gateways.web.visit import Visit
-from raftlock_wire.limits import ACTIVITY_PERIOD_S
+from raftlock_wire.answers import Details, LockSummary
+from raftlock_wire.limits import ACTIVITY_PERIOD_S, LONGEST_QUEUES_MAX
 
-SHOWN = 8
-QUEUES_PER_SLICE = 1_000
-QUEUES_READ_MAX = 20_000
-"""Queues that one refresh compares. With more, the page says that it shows a sample."""
+SHOWN = LONGEST_QUEUES_MAX
 RECENT_S = 60
 READ_EVERY_S = 1.0
 CONFLICTS_KEPT_MAX = 2_000
@@ -35,22 +24,11 @@ FIRST_ENTRIES = 200
 """How far back a node begins that has not been running for RECENT_S."""
 
 
-class Contended(NamedTuple):
-    """One row."""
-
-    name: str
-    waiters: int
-    conflicts: int
-    """Recent acquires that were refused or had to wait."""
-    owner: str | None
-    """Of the oldest holder. None if the lock is free."""
-    since_us: int
-
-
 class Ranking(NamedTuple):
     """The most contended locks that a visitor may read."""
 
-    rows: list[Contended]
+    rows: list[tuple[LockSummary, int]]
+    """Each with its recent acquires that were refused or had to wait."""
     is_sample: bool
     has_conflicts: bool
     """False without an audit log."""
@@ -70,19 +48,18 @@ class _Tail:
 class Contention:
     """Ranks locks for all open pages."""
 
-    def __init__(self, budget: AuditBudget, sampler: Sampler) -> None:
+    def __init__(self, budget: AuditBudget) -> None:
         self._budget = budget
-        self._sampler = sampler
         self._tails: OrderedDict[tuple[str, str], _Tail] = OrderedDict()
         """By cluster ID and prefix."""
 
-    async def top(self, visit: Visit) -> Ranking:
+    async def top(self, visit: Visit, details: Details) -> Ranking:
         """Return the locks with the longest queues, and then with the most conflicts."""
         conflicts: Counter[str] = Counter()
         has_audit = visit.has_audit
-        is_sample = len(visit.readable) > PREFIXES_MAX
+        is_sample = details.sampled or len(visit.readable) > PREFIXES_MAX
         for prefix in visit.readable[:PREFIXES_MAX] if has_audit else ():
-            tail = await self._follow(visit, prefix)
+            tail = await self._follow(visit, prefix, details)
             since_s = time.monotonic() - RECENT_S
             # A union, not a sum: the prefixes may overlap.
             conflicts |= Counter(name for at_s, name in tail.conflicts if at_s > since_s)
@@ -90,19 +67,22 @@ class Contention:
             is_sample |= (
                 len(tail.conflicts) == CONFLICTS_KEPT_MAX and tail.conflicts[0][0] > since_s
             )
-        queued, has_all_queues = await _longest_queues(visit) if visit.is_own else ([], False)
-        names = {*queued, *(name for name, _ in conflicts.most_common(SHOWN))}
-        rows = await together([_row(visit, n, conflicts[n]) for n in names if visit.may_read(n)])
-        rows.sort(key=lambda row: (-row.waiters, -row.conflicts, row.name))
-        return Ranking(rows[:SHOWN], is_sample or not has_all_queues, has_audit)
+        locks = {lock.resource: lock for lock in details.summaries}
+        if others := [name for name, _ in conflicts.most_common(SHOWN) if name not in locks]:
+            more = await visit.details([name for name in others if visit.may_read(name)])
+            locks |= {lock.resource: lock for lock in more.summaries} if more else {}
+            is_sample |= more is None
+        rows = [(lock, conflicts[name]) for name, lock in locks.items()]
+        rows.sort(key=lambda row: (-row[0].waiters, -row[1], row[0].resource))
+        return Ranking(rows[:SHOWN], is_sample, has_audit)
 
-    async def _follow(self, visit: Visit, prefix: str) -> _Tail:
+    async def _follow(self, visit: Visit, prefix: str, details: Details) -> _Tail:
         async with self._budget.lock:
             now_s = time.monotonic()
             key = (visit.status["cluster_id"], prefix)
             tail = self._tails.pop(key, None)
             if tail is None or tail.read_s < now_s - RECENT_S:
-                tail = _Tail(self._recent_index(visit))
+                tail = _Tail(_recent_index(visit, details))
             self._tails[key] = tail
             if len(self._tails) > TAILS_KEPT_MAX:
                 self._tails.popitem(last=False)
@@ -112,12 +92,6 @@ class Contention:
                     tail.read_s = now_s
                     await self._read(visit, prefix, tail)
         return tail
-
-    def _recent_index(self, visit: Visit) -> int:
-        samples, periods = self._sampler.samples, RECENT_S // ACTIVITY_PERIOD_S
-        if visit.is_own and len(samples) >= periods:
-            return samples[-periods].applied_index + 1
-        return max(1, int(visit.status["applied_index"]) - FIRST_ENTRIES)
 
     async def _read(self, visit: Visit, prefix: str, tail: _Tail) -> None:
         try:
@@ -139,25 +113,8 @@ class Contention:
             tail.skipped_s = tail.read_s
 
 
-async def _longest_queues(visit: Visit) -> tuple[list[str], bool]:
-    """Return the readable names with the longest queues, and whether every queue was compared."""
-    queues, readable = visit.replica.table.queues, visit.readable
-    names = list(islice(queues.by_resource, QUEUES_READ_MAX))
-    longest: list[str] = []
-    for start in range(0, len(names), QUEUES_PER_SLICE):
-        some = [n for n in names[start : start + QUEUES_PER_SLICE] if n.startswith(readable)]
-        longest = heapq.nlargest(SHOWN, longest + some, key=queues.length)
-        await asyncio.sleep(0)
-    return longest, len(names) < QUEUES_READ_MAX
-
-
-async def _row(visit: Visit, name: str, conflicts: int) -> Contended:
-    if not visit.is_own:
-        lock, page = await visit.client.get(DescribeRequest(name, "", 1, True), visit.caller)
-        holder = (lock.owner, lock.since_us) if lock else (None, 0)
-        return Contended(name, page.waiters, conflicts, *holder)
-    table = visit.replica.table
-    waiters = table.queues.length(name)
-    if (grant := table.lookup(name)) is None:
-        return Contended(name, waiters, conflicts, None, 0)
-    return Contended(name, waiters, conflicts, grant.owner, grant.granted_wall_us)
+def _recent_index(visit: Visit, details: Details) -> int:
+    periods = RECENT_S // ACTIVITY_PERIOD_S
+    if len(details.samples) >= periods and (sample := details.samples[-periods]):
+        return sample.applied_index + 1
+    return max(1, int(visit.status["applied_index"]) - FIRST_ENTRIES)

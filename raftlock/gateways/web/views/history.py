@@ -119,8 +119,7 @@ class Histories:
         async with budget.lock:
             search, may_read = self._searches.pop(key, None), budget.allows
             if search is None or (search.is_behind and may_read):
-                recorded_index = visit.replica.recorder.recorded_index if visit.is_own else 0
-                end = recorded_index or visit.status["applied_index"]
+                end = visit.status.get("audit_index") or visit.status["applied_index"]
                 search = Search(name, max(1, end - FIRST_ENTRIES))
             self._searches[key] = search
             if len(self._searches) > SEARCHES_KEPT_MAX:

@@ -1,6 +1,6 @@
 """The members and their health, and what an operator should act on."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from raftlock.gateways.web.visit import Visit
@@ -14,6 +14,8 @@ type Tone = Literal["good", "warn", "bad", "plain"]
 TABLE_WARN_SHARE = 0.8
 SILENT_ELECTIONS = 2
 """A member is down if the leader has not heard from it for this many election timeouts."""
+ELECTION_MS_ASSUMED = 1_000
+"""For a node that does not state its timeout."""
 
 
 class Node(NamedTuple):
@@ -39,18 +41,17 @@ class Health(NamedTuple):
     """The answer of the shard's node to NODE_STATUS. Empty if none can be reached."""
 
 
-def health(visit: Visit) -> Health:
-    """Judge the cluster by its leader's view, or by this node's connections if it is cut off."""
+def health(visit: Visit, peers: Sequence[tuple[int, str, bool]] = ()) -> Health:
+    """Judge the cluster by its leader's view, or by its node's connections to these `peers` if that is cut off."""
     status = visit.status
     if not status:
         return Health("Unreachable", "bad", [], [], status)
     notices = list(_notices(status, "This node" if visit.is_own else f"Node {status['id']}"))
-    if visit.cluster is None and not visit.is_own:
-        node = Node(status["id"], status["address"], _role(status["role"]), "Cut off", "bad")
-        return Health("No leader", "bad", [node], notices, status)
     if visit.cluster is None:
-        return Health("Cut off", "bad", list(_as_reached(visit)), notices, status)
-    nodes = [_as_led(visit, member, status) for member in visit.cluster.members]
+        nodes = [Node(status["id"], status["address"], _role(status["role"]), "Cut off", "bad")]
+        nodes = sorted(nodes + [_as_reached(*peer) for peer in peers])
+        return Health("Cut off" if visit.is_own else "No leader", "bad", nodes, notices, status)
+    nodes = [_as_led(member, status) for member in visit.cluster.members]
     if status["role"] != "leader" and visit.cluster.activity and visit.cluster.activity[-1].full:
         text = f"The leader is out of space ({visit.cluster.activity[-1].full}), and refuses new locks."
         notices.append(("bad", text))
@@ -66,10 +67,10 @@ def health(visit: Visit) -> Health:
     return Health("Healthy", "good", nodes, notices, status)
 
 
-def _as_led(visit: Visit, member: MemberInfo, status: Mapping[str, Any]) -> Node:
+def _as_led(member: MemberInfo, status: Mapping[str, Any]) -> Node:
     if member.node_id == status["leader"]:
         return Node(member.node_id, member.client_address, "Leader", "Healthy", "good")
-    silent_ms = SILENT_ELECTIONS * visit.replica.config.election_min_us // 1_000
+    silent_ms = SILENT_ELECTIONS * status.get("election_min_ms", ELECTION_MS_ASSUMED)
     verdict: tuple[str, Tone] = ("Healthy", "good")
     if str(member.node_id) in status.get("rolled_back", "").split(","):
         verdict = ("Has lost data", "bad")
@@ -83,16 +84,10 @@ def _as_led(visit: Visit, member: MemberInfo, status: Mapping[str, Any]) -> Node
     )
 
 
-def _as_reached(visit: Visit) -> Iterator[Node]:
-    replica = visit.replica
-    for member in replica.raft.membership.members:
-        node_id, address = member.node_id, member.client_address
-        if node_id == replica.config.node_id:
-            yield Node(node_id, address, _role(replica.status.role), "Cut off", "bad")
-        elif replica.reaches(node_id):
-            yield Node(node_id, address, "Unknown", "Connected, health unknown", "plain")
-        else:
-            yield Node(node_id, address, "Unknown", "Not reachable from here", "bad")
+def _as_reached(node_id: int, address: str, is_reached: bool) -> Node:
+    if is_reached:
+        return Node(node_id, address, "Unknown", "Connected, health unknown", "plain")
+    return Node(node_id, address, "Unknown", "Not connected", "bad")
 
 
 def _role(name: str) -> str:

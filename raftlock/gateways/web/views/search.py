@@ -1,7 +1,6 @@
 """A page of locks by prefix or owner.
 
-Lists read this node's own table, so that a search on a follower builds its index there and not on the leader. In
-another shard they read the table of the node that this one is linked to.
+Lists read the table of the node that the gateway is linked to, so that a follower builds the index and not the leader.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,12 +12,13 @@ from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.local.errors import Forbidden
 from raftlock.gateways.local.model import DescribeRequest, LockInfo
 from raftlock.gateways.shards import lists
+from raftlock.gateways.shards.router import together
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
 
 SHOWN = 50
 LARGE_TABLE = 100_000
-"""From this many names on, an index takes long enough that only an explicit search starts one."""
+"""From this many locks on, an index takes long enough that only an explicit search starts one."""
 PATIENCE_S = 0.02
 FILTERS = {
     "name": ("prefix", "oldest"),
@@ -38,7 +38,7 @@ class Results(NamedTuple):
     state: str
     """`listed`, `unasked` (a large table, and no search yet), `indexing` or `forbidden`."""
     rows: list[tuple[LockInfo, int]]
-    """Each with the number of its name's other holders, which is negative if the name is another shard's."""
+    """Each with the number of its name's other holders."""
     cursor: str = ""
     next_cursor: str = ""
     left_out: Sequence[int] = ()
@@ -54,9 +54,7 @@ async def find(visit: Visit, visits: Sequence[Visit], query: Mapping[str, str]) 
     check_text(text, "search", RESOURCE_SIZE_MAX, text_up_to(RESOURCE_SIZE_MAX), low=0)
     if not text and by == "name" and visit.readable:
         text = visit.readable[0]
-    table = visit.replica.table
-    # Names spread evenly, so the other shards' tables are as large.
-    is_large = table.grants.name_count >= LARGE_TABLE
+    is_large = any(one.status.get("locks", 0) >= LARGE_TABLE for one in visits)
     results = Results(by, text, is_large, visits, "unasked", [])
     if is_large and not (query.get("q") or query.get("all")):
         return results
@@ -73,12 +71,20 @@ async def find(visit: Visit, visits: Sequence[Visit], query: Mapping[str, str]) 
     except Forbidden:
         return results._replace(state="forbidden")
     locks, state = page.locks, "listed"
-    is_held_up = visit.is_sharded and lists.is_held_up(request, page)
-    if not locks and page.cursor and (table.index.wants_turn or is_held_up):
+    if not locks and lists.is_held_up(request, page):
         state = "indexing"
         if by == "name" and text and router.number_of(text) in reached:
             # An exact name needs no index.
             found = await router.of(text).get(DescribeRequest(text, "", 1, True), visit.caller)
             locks = [found.lock] if found.lock else []
-    rows = [(info, table.grants.holder_count(info.resource) - 1) for info in locks]
+    holders = await _holder_counts(visits, {info.resource for info in locks if info.token})
+    rows = [(info, holders.get(info.resource, 1) - 1) for info in locks]
     return results._replace(state=state, rows=rows, cursor=cursor, next_cursor=page.cursor)
+
+
+async def _holder_counts(visits: Sequence[Visit], names: set[str]) -> dict[str, int]:
+    by_shard: dict[int, list[str]] = {}
+    for name in names:
+        by_shard.setdefault(visits[0].router.number_of(name), []).append(name)
+    answers = await together([visits[shard].details(some) for shard, some in by_shard.items()])
+    return {lock.resource: lock.holders for one in answers if one for lock in one.summaries}

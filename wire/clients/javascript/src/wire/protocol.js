@@ -44,6 +44,7 @@ export const Op = Object.freeze({
   REPLACE_SHARD: 60,
   CONFIRM_SHARD: 61,
   LINK: 63,
+  NODE_DETAILS: 64,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -212,6 +213,7 @@ const ANSWERS = {
   [Op.LIST]: { [OK]: ["age_ms", "infos", "cursor"] },
   [Op.FORCE_RELEASE]: { [OK]: ["now"], ...NOT_THE_HOLDER },
   [Op.NODE_STATUS]: { [OK]: ["values"] },
+  [Op.NODE_DETAILS]: { [OK]: ["summaries", "sampled", "samples", "peers"] },
   [Op.MEMBERS]: { [OK]: ["cluster_id", "settled", "members"] },
   [Op.IDENTIFY_NODE]: { [OK]: ["values"], [REFUSED]: ["cause", "why"] },
   [Op.ADD_MEMBER]: { [OK]: [], [REFUSED]: ["cause", "why"] },

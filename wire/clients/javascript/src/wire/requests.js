@@ -159,6 +159,13 @@ const after = (value, field) => {
 };
 
 /** @type {Check} */
+const resources = (value, field) => {
+  if (!Array.isArray(value) || value.length > Limits.CLAIMS_MAX)
+    throw new BadRequest(field, `not a list of at most ${Limits.CLAIMS_MAX} resources`);
+  for (const name of value) resource(name, field);
+};
+
+/** @type {Check} */
 const listBy = (value, field) => {
   const kinds = Object.values(ListBy);
   if (!kinds.some((kind) => kind === value))
@@ -240,6 +247,7 @@ const TABLES = {
     ["now", bool],
   ],
   [Op.NODE_STATUS]: [],
+  [Op.NODE_DETAILS]: [["resources", resources]],
   [Op.MEMBERS]: [],
   [Op.IDENTIFY_NODE]: [["peer_address", address]],
   [Op.ADD_MEMBER]: [
