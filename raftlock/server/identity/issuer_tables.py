@@ -12,7 +12,7 @@ from raftlock.server.config.user_paths import expand
 from raftlock.transport.hosts import is_loopback
 
 ISSUERS_MAX = 32
-"""Each has a label in the metrics, and may have a thread that fetches its keys."""
+"""Each has a label in the metrics, and may have a process that fetches its keys."""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,32}")
 _DEFAULTS = {"name": "default", "claim": "sub"}
 _REQUIRED = ("issuer", "audience", "jwks")

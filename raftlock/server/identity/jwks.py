@@ -6,7 +6,8 @@ from typing import Any
 from jwt import PyJWK, PyJWTError
 
 from raftlock.replica.access.principals import Issuer
-from raftlock.server.identity.download import JWKS_SIZE_MAX, download
+from raftlock.server.identity.download import download
+from raftlock.server.identity.fetch import JWKS_SIZE_MAX
 
 ALGORITHMS = (
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
