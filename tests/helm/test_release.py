@@ -20,7 +20,7 @@ from tests.helm.control_plane import CHART, Refused
 from tests.helm.namespace import MANUAL, example
 from tests.tools import unavailable
 
-KEPT = ("raftlock-ca", "raftlock-tls", "raftlock-admin-key")
+KEPT = ("raftlock-ca", "raftlock-tls", "raftlock-admin-key", "raftlock-gateway-key")
 
 
 def secrets(namespace):
@@ -41,6 +41,39 @@ def test_secrets_survive_upgrades_scaling_and_a_reinstall(namespace):
     namespace.uninstall()
     namespace.helm("install")
     assert secrets(namespace) == first
+
+
+def gateway_entries(namespace):
+    """Return the hash of the key named `gateway`, and the rules with that permission."""
+    access = tomllib.loads(namespace.secret("raftlock-access")["access.toml"])
+    return access["keys"].get("gateway"), [r for r in access["allow"] if "gateway" in r["may"]]
+
+
+def test_the_gateway_has_a_key_of_its_own_that_can_be_replaced(namespace):
+    keys = set()
+    for command in ("install", "upgrade"):
+        namespace.helm(command)
+        keys.add(key := namespace.secret("raftlock-gateway-key")["key"])
+        assert gateway_entries(namespace) == (
+            f"sha256:{hashlib.sha256(key.encode()).hexdigest()}",
+            [{"who": ["gateway"], "may": ["gateway"]}],
+        )
+        namespace.kubectl("delete", "secret", "raftlock-gateway-key")
+    assert len(keys) == 2
+
+
+def test_an_upgrade_never_introduces_the_gateway_permission(namespace):
+    """Pods of 0.2.0, whose chart wrote no such annotation, could not load the file."""
+    namespace.helm("install")
+    namespace.kubectl("annotate", "secret", "raftlock-access", "raftlock/allows-gateway-")
+    namespace.helm("upgrade")
+    assert gateway_entries(namespace) == (None, [])
+
+
+def test_a_client_named_gateway_keeps_its_key_and_gains_no_permission(namespace):
+    digest = f"sha256:{'1' * 64}"
+    namespace.helm("install", access={"file": f"[keys]\ngateway = '{digest}'"})
+    assert gateway_entries(namespace) == (digest, [])
 
 
 def test_the_first_install_can_create_its_namespace(control_plane):

@@ -36,7 +36,7 @@ tls:
 
 access:
   # The text of an access file: [keys], [[allow]], [[quota]] and [[jwt]]. The chart adds the keys that it generates,
-  # `admin` and `backup`. Use `--set-file access.file=access.toml`, or a YAML block.
+  # `admin`, `gateway` and `backup`. Use `--set-file access.file=access.toml`, or a YAML block.
   file: ""
   # A Secret with a complete access file under the key access.toml. The chart then generates no keys.
   existingSecret: ""

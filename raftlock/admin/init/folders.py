@@ -13,6 +13,7 @@ from raftlock.admin.init.authority import Issued, issue, load_authority, new_aut
 from raftlock.admin.init.files import Files, create_folders, replace_files
 from raftlock.admin.init.plan import InitError, Node, Plan
 from raftlock.admin.init.texts import ADMIN
+from raftlock.replica.access.authorization import GATEWAY
 from raftlock.server.config.access_file import new_key, read_access
 from raftlock.server.config.addresses import split_advertised
 from raftlock.server.config.schema import ConfigError
@@ -48,20 +49,25 @@ class Folders:
                 f"{out} already holds a cluster's files, which are never overwritten: "
                 "use --renew or --add, or choose another --out"
             )
-        node_ca, client_ca, key = new_authority("node"), new_authority("client"), new_key()
+        node_ca, client_ca = new_authority("node"), new_authority("client")
+        admin_key, gateway_key = new_key(), new_key()
         admin = {
             **_pair("ca", node_ca),
             **_pair("client-ca", client_ca),
-            ACCESS: texts.access_file(key).encode(),
-            f"{ADMIN}.apikey": f"{key}\n".encode(),
+            ACCESS: texts.access_file(admin_key, gateway_key).encode(),
+            f"{ADMIN}.apikey": f"{admin_key}\n".encode(),
+            f"{GATEWAY}.apikey": f"{gateway_key}\n".encode(),
         }
+        if plan.mtls:
+            plan = msgspec.structs.replace(plan, clients=(GATEWAY,))
         folders = cls(out, plan, admin)
         nodes = {plan.folder_of(node): folders._node_files(node) for node in plan.nodes}
         if plan.has_data_in_folders:
             for node, path in plan.new_cluster_files().items():
                 nodes[plan.folder_of(node)][path] = b""
         admin = {**admin, **folders._client_pair(ADMIN), **folders._plan_files()}
-        create_folders(out, {**nodes, ADMIN: admin})
+        clients = {client_folder(name): folders._client_files(name) for name in plan.clients}
+        create_folders(out, {**nodes, **clients, ADMIN: admin})
         return folders
 
     @classmethod
@@ -110,10 +116,7 @@ class Folders:
         """Write a folder with a client certificate."""
         clients = tuple(dict.fromkeys((*self.plan.clients, name)))
         self.plan = msgspec.structs.replace(self.plan, clients=clients)
-        folder = client_folder(name)
-        script = texts.environment(self.plan, self.out / folder, has_key=False)
-        files = {"ca.pem": self._admin_files["ca.pem"], ENVIRONMENT: script.encode()}
-        create_folders(self.out, {folder: files | self._client_pair(name)})
+        create_folders(self.out, {client_folder(name): self._client_files(name)})
         replace_files(self.out / ADMIN, {PLAN: texts.plan_file(self.plan).encode()})
 
     def renew(self) -> list[str]:
@@ -165,6 +168,11 @@ class Folders:
         issued = issue(self._node_ca, self.plan.folder_of(node), days=self.plan.days, hosts=hosts)
         self.expiry = issued.certificate.not_valid_after_utc
         return _pair("node", issued)
+
+    def _client_files(self, name: str) -> dict[str, bytes]:
+        script = texts.environment(self.plan, self.out / client_folder(name), has_key=False)
+        files = {"ca.pem": self._admin_files["ca.pem"], ENVIRONMENT: script.encode()}
+        return files | self._client_pair(name)
 
     def _client_pair(self, name: str) -> dict[str, bytes]:
         issued = issue(self._client_ca, name, days=self.plan.days)

@@ -64,8 +64,8 @@ leader_preference = "{preference}"  # one node of each shard is preferred, to sp
 '''
 
 
-def access_file(admin_key: str) -> str:
-    """Return an access file that allows the administrator everything, and others nothing."""
+def access_file(admin_key: str, gateway_key: str) -> str:
+    """Return an access file that allows only the administrator and a separate gateway."""
     return f"""\
 # Who may do what. Edit the copy in the administrator's folder, then copy it to every node.
 # `raftlock access key NAME` creates a key, and prints its line for [keys].
@@ -74,8 +74,14 @@ def access_file(admin_key: str) -> str:
 who = ["{ADMIN}"]
 may = {_toml([word for word in MAY if word != GATEWAY])}
 
+# For `raftlock gateway` on another machine. It can act as any client.
+[[allow]]
+who = ["{GATEWAY}"]
+may = ["{GATEWAY}"]
+
 [keys]
 {ADMIN} = "sha256:{digest_of(admin_key)}"
+{GATEWAY} = "sha256:{digest_of(gateway_key)}"
 """
 
 

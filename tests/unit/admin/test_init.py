@@ -103,7 +103,9 @@ def test_bad_options_write_nothing(tmp_path, words, problem):
 def test_secrets_are_private_and_only_the_administrator_has_its_own(out):
     files = contents(out)
     key = files["admin/admin.apikey"].decode().strip()
-    secrets = {name for name, data in files.items() if b"PRIVATE" in data or key.encode() in data}
+    gateway_key = files["admin/gateway.apikey"].decode().strip()
+    marks = (b"PRIVATE", key.encode(), gateway_key.encode())
+    secrets = {name for name, data in files.items() if any(mark in data for mark in marks)}
     access = read_access(str(out / "node2" / "access.toml"))
 
     assert {name for name in secrets if not name.startswith("admin/")} == {
@@ -112,8 +114,25 @@ def test_secrets_are_private_and_only_the_administrator_has_its_own(out):
     assert len({files[name] for name in secrets}) == len(secrets)
     assert {(out / name).stat().st_mode & 0o777 for name in secrets} == {0o600}
     assert {folder.stat().st_mode & 0o777 for folder in out.iterdir()} == {0o700}
-    assert access.owner_of(digest_of(key)) == "admin"
-    assert [(rule.who, rule.may) for rule in access.rules] == [({"admin"}, set(MAY) - {"gateway"})]
+    assert [access.owner_of(digest_of(one)) for one in (key, gateway_key)] == ["admin", "gateway"]
+    assert [(rule.who, rule.may) for rule in access.rules] == [
+        ({"admin"}, set(MAY) - {"gateway"}),
+        ({"gateway"}, {"gateway"}),
+    ]
+
+
+def test_with_mtls_the_gateway_gets_a_client_certificate_that_is_renewed(tmp_path):
+    def certificate(name):
+        return x509.load_pem_x509_certificate((tmp_path / name).read_bytes())
+
+    assert "client-gateway  for a separate" in init(tmp_path, "--nodes", "a", "--mtls").output
+    first = certificate("client-gateway/client.pem")
+    first.verify_directly_issued_by(certificate("admin/client-ca.pem"))
+    assert first.subject.rfc4514_string().startswith("CN=gateway")
+    assert (tmp_path / "client-gateway/client.key").stat().st_mode & 0o777 == 0o600
+
+    assert init(tmp_path, "--renew").exit_code == 0
+    assert certificate("client-gateway/client.pem") != first
 
 
 def test_only_the_first_node_of_a_new_cluster_gets_the_new_cluster_file(out):

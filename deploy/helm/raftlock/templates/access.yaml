@@ -21,6 +21,12 @@
 {{- if and .Values.backup.enabled (not .Values.backup.keySecret) }}
 {{- $_ := set $generated "backup" (list "backup") }}
 {{- end }}
+{{- /* Pods of 0.2.0 refuse a file with the permission `gateway`, so no upgrade may be the first to add it. */}}
+{{- $before := lookup "v1" "Secret" .Release.Namespace (print $name "-access") }}
+{{- $allowsGateway := or .Release.IsInstall (dig "metadata" "annotations" "raftlock/allows-gateway" "" $before) }}
+{{- if and $allowsGateway (not (hasKey $keys "gateway")) }}
+{{- $_ := set $generated "gateway" (list "gateway") }}
+{{- end }}
 {{- range $who, $may := $generated }}
 {{- if hasKey $keys $who }}
 {{- fail (printf "The chart generates the key %q. Give yours another name in access.file, or use access.existingSecret." $who) }}
@@ -61,6 +67,10 @@ apiVersion: v1
 kind: Secret
 metadata:
   {{- include "raftlock.metadata" (list . "-access") | nindent 2 }}
+  {{- if $allowsGateway }}
+  annotations:
+    raftlock/allows-gateway: "true"
+  {{- end }}
 data:
   access.toml: {{ toToml $file | b64enc }}
 {{- end }}

@@ -218,8 +218,13 @@ def _describe(folders: Folders, nodes: list[Node] | tuple[Node, ...]) -> tuple[l
 
 
 def _created(folders: Folders) -> tuple[list[str], str]:
+    from raftlock.admin.init.folders import client_folder
+
     out = folders.out
     names, lines = _describe(folders, folders.plan.nodes)
+    clients = [client_folder(name) for name in folders.plan.clients]
+    for folder in clients:
+        lines += f"\n  {_path(out / folder)}  for a separate gateway. It can act as any client: keep it private."
     is_sharded = folders.plan.is_sharded
     text = f"""\
 Wrote:
@@ -236,7 +241,7 @@ Next, copy each node's folder to its machine and start the node there:
             "\n\nGive each node a memory limit, as deploy/raftlock@.service does. Otherwise, nodes that share a machine\n"
             "each size their lock table as if they were alone."
         )
-    return [*names, "admin"], text
+    return [*names, *clients, "admin"], text
 
 
 def _forming(plan: Plan) -> str:
