@@ -11,7 +11,7 @@ from raftlock.gateways.callers import Caller, InvalidCredentials, VerificationUn
 from raftlock.replica.access.authorization import Access, Rights, digest_of
 from raftlock.replica.clients.connections import UNKNOWN_KEY
 from raftlock.server.identity.key_ring import Key
-from raftlock.server.identity.tokens import Tokens, Undecided, Verdict
+from raftlock.server.identity.tokens import Samples, Tokens, Undecided, Verdict
 from raftlock.server.identity.verifier import NOT_REFRESHED, REVOKED, Refusal, Verified
 from raftlock_wire.ids import is_jwt
 from raftlock_wire.limits import AUTH_SIZE_MAX
@@ -46,7 +46,7 @@ class AccessAuthenticator:
             self._tokens.give_up(next(iter(self._tokens.pending)))
         self._tokens.stop()
 
-    def samples(self) -> dict[str, dict[tuple[str, ...], float]]:
+    def samples(self) -> Samples:
         """Return the metrics of JWTs and JWKS, by name and labels."""
         return self._tokens.samples()
 

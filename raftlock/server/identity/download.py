@@ -4,7 +4,7 @@ A child process does the work, because a thread that waits for a name server or 
 """
 
 import contextlib
-import json
+import marshal
 import subprocess
 import sys
 
@@ -26,11 +26,13 @@ def download(issuer: Issuer) -> bytes:
     if len(killed) >= UNKILLABLE_MAX:
         raise ValueError(f"{UNKILLABLE_MAX} earlier attempts still wait for a file")
     # Not on the command line, since a URL's query may hold a credential.
-    order = json.dumps([issuer.jwks, issuer.jwks_ca, issuer.jwks_token_file]).encode()
+    order = marshal.dumps((issuer.jwks, issuer.jwks_ca, issuer.jwks_token_file))
+    # Any client can have a file reloaded twice a second. That needs no packages, and starts faster without.
+    flags = "-P" if issuer.has_url else "-PS"
     try:
         # This uses vfork, so a large node is not copied. Its own process group keeps Ctrl-C from the child.
         child = subprocess.Popen(
-            [sys.executable, "-P", "-m", fetch.__name__],
+            [sys.executable, flags, fetch.__file__],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,

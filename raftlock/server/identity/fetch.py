@@ -1,7 +1,6 @@
-"""The child process that reads a JWKS. Its input is JSON: the issuer's jwks, jwks_ca and jwks_token_file."""
+"""The child process that reads a JWKS. Its input is the issuer's jwks, jwks_ca and jwks_token_file."""
 
-import json
-import re
+import marshal
 import signal
 import sys
 
@@ -17,7 +16,7 @@ EXPLAINED = 3
 def main() -> None:
     """Write the JWKS, or enough of it to show that it is too large."""
     signal.alarm(LIFETIME_S)
-    jwks, ca, token_file = json.load(sys.stdin)
+    jwks, ca, token_file = marshal.loads(sys.stdin.buffer.read())
     try:
         body = _read(jwks) if jwks.startswith("/") else _get(jwks, ca, token_file)
     except (OSError, ValueError) as error:
@@ -85,7 +84,7 @@ def _bearer(path: str) -> str:
     except OSError as error:
         raise ValueError(f"jwks_token_file: {path}: {error.strerror}") from None
     # http.client would refuse some of these too, and quote them.
-    if not re.fullmatch(r"[!-~]+", token):
+    if not token or not all("!" <= character <= "~" for character in token):
         raise ValueError(f"jwks_token_file: {path} must hold one token and nothing else")
     return token
 

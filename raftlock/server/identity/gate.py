@@ -14,7 +14,7 @@ from raftlock.replica.access.principals import TokenVerdict
 from raftlock.replica.clients.decode import decode_frame
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.server.identity.admitted import Admitted
-from raftlock.server.identity.tokens import Pending, Tokens, Undecided, Verdict
+from raftlock.server.identity.tokens import Pending, Samples, Tokens, Undecided, Verdict
 from raftlock.server.identity.verifier import NOT_REFRESHED, REVOKED, Refusal, Verified
 from raftlock.transport.ports import ClientPort
 from raftlock_wire import limits
@@ -67,7 +67,7 @@ class TokenGate:
         """Cancel the timers and the loading of keys."""
         self._tokens.stop()
 
-    def samples(self) -> dict[str, dict[tuple[str, ...], float]]:
+    def samples(self) -> Samples:
         """Return the metrics of JWTs and JWKS, by name and labels."""
         return self._tokens.samples()
 

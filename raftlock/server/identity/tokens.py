@@ -4,7 +4,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from raftlock.replica.access.authorization import digest_of
 from raftlock.replica.access.principals import Issuer
@@ -35,6 +35,7 @@ class Undecided(NamedTuple):
 
 
 type Verdict = Verified | Refusal | Undecided
+type Samples = dict[str, dict[tuple[str, ...], Any]]
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -86,7 +87,7 @@ class Tokens:
             if handle is not None:
                 handle.cancel()
 
-    def samples(self) -> dict[str, dict[tuple[str, ...], float]]:
+    def samples(self) -> Samples:
         """Return the metrics of JWTs and JWKS, by name and labels."""
         rings = self.verifier.rings.values()
         return {
