@@ -68,7 +68,7 @@ SERVER_PACKAGES = (
     "msgspec",
     "sortedcontainers",
     "lz4",
-    "aiohttp",
+    "httptools",
     "prometheus_client",
     "cryptography",
     "jinja2",

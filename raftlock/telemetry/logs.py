@@ -134,9 +134,8 @@ def configure(*, level: str, log_format: str, node_id: int, stream: TextIO | Non
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
-    # Suppress asyncio's debug line about its selector, and aiohttp's access log.
+    # Suppress asyncio's debug line about its selector.
     logging.getLogger("asyncio").setLevel(logging.WARNING)
-    logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
 
 
 def writes_json() -> bool:

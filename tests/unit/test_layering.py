@@ -284,9 +284,7 @@ def test_the_local_client_knows_no_gateway() -> None:
     imported = {module for file in files for module in imports_of(file.read_text())}
 
     assert {
-        m
-        for m in imported
-        if m.startswith(("raftlock", "aiohttp", "http")) and not m.startswith(own)
+        m for m in imported if m.startswith(("raftlock", "http")) and not m.startswith(own)
     } == set()
 
 

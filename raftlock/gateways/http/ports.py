@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from raftlock.gateways.http.guard import ConnectionLimit
-from raftlock.gateways.http.hosts import HostSettings
+from raftlock.gateways.net.guard import ConnectionLimit
+from raftlock.gateways.net.hosts import HostSettings
 from raftlock.gateways.ports import Priority
 from raftlock.gateways.shards.router import RouterHost
 from raftlock.telemetry.exposition import Samples

@@ -7,6 +7,8 @@ and `unknown` that it may still take effect.
 import json
 from typing import Any, NamedTuple
 
+import msgspec
+
 from raftlock.gateways.http import views
 from raftlock.gateways.local import errors
 
@@ -15,7 +17,14 @@ URN = "urn:raftlock:problem:"
 
 
 def line(body: dict[str, Any]) -> bytes:
-    """Encode JSON with a final newline, so that a shell prompt after curl starts on its own line."""
+    """Encode JSON in ASCII, with a final newline so that a shell prompt after curl starts on its own line."""
+    try:
+        text = msgspec.json.format(msgspec.json.encode(body), indent=0)
+        if text.isascii():
+            return text + b"\n"
+    except UnicodeEncodeError:
+        pass
+    # Several times slower, but msgspec cannot escape other characters.
     return json.dumps(body).encode() + b"\n"
 
 

@@ -1,13 +1,15 @@
-"""Finds a request's handler. aiohttp's application and router do far more than this API needs, for every request."""
+"""Finds a request's handler."""
 
+import re
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
-
-from aiohttp import web
+from urllib.parse import unquote
 
 from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.net.http1 import Request, Response
 
-type Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
+type Handler = Callable[[Request], Awaitable[Response | None]]
+"""It returns None if it has streamed its response."""
 
 GET = ("GET", "HEAD")
 POST = ("POST",)
@@ -35,9 +37,9 @@ class Routes:
         by_method = table.setdefault(pattern.removesuffix(RESOURCE), {})
         by_method.update(dict.fromkeys(methods, Route(pattern, handler)))
 
-    def find(self, request: web.BaseRequest) -> Route:
+    def find(self, request: Request) -> Route:
         """Return the request's route, or one whose handler answers 404 or 405."""
-        path, method = request.rel_url.path_safe, request.method
+        path, method = _decoded(request.path), request.method
         return (
             self._exact.get(path, {}).get(method)
             or self._below_prefix(path).get(method)
@@ -50,10 +52,15 @@ class Routes:
                 return by_method
         return {}
 
-    async def _refuse(self, request: web.BaseRequest) -> web.StreamResponse:
-        path = request.rel_url.path_safe
+    async def _refuse(self, request: Request) -> Response:
+        path = _decoded(request.path)
         if allowed := ", ".join(sorted(self._exact.get(path, {}) | self._below_prefix(path))):
             why = f"{request.method!a} is not supported on this path; use {allowed}"
             raise Problem("method-not-allowed", why, allowed=allowed)
         there = "GET /api/v1/openapi.json lists the endpoints"
-        raise Problem("not-found", f"no such path: {request.path!a}; {there}")
+        raise Problem("not-found", f"no such path: {path!a}; {there}")
+
+
+def _decoded(path: str) -> str:
+    """Decode a path, apart from the slashes within its segments."""
+    return unquote(re.sub("%(?=2[Ff5])", "%25", path)) if "%" in path else path

@@ -2,34 +2,28 @@
 
 import asyncio
 import logging
+import random
 import time
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
-from typing import cast
-
-from aiohttp import web
+from typing import Any, cast
 
 from raftlock.audit import Oldest
+from raftlock.gateways.http.callers import ApiConnection, forwarded_address
 from raftlock.gateways.http.endpoints.audit import RecordsHandler
 from raftlock.gateways.http.endpoints.health import NodeHandlers
-from raftlock.gateways.http.endpoints.locks import CALLER, LockHandlers
+from raftlock.gateways.http.endpoints.locks import NO_STORE, LockHandlers
 from raftlock.gateways.http.endpoints.watch import WatchHandler
-from raftlock.gateways.http.guard import Guards
-from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.http.parsing.fields import show
 from raftlock.gateways.http.ports import HttpHost
-from raftlock.gateways.http.problems import Problem, problem_of
-from raftlock.gateways.http.protocol import (
-    REQUEST_ID,
-    Protocol,
-    as_response,
-    meet_expectation,
-    new_id,
-)
+from raftlock.gateways.http.problems import CONTENT_TYPE, Problem, problem_of
 from raftlock.gateways.http.routes import Routes
 from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.local.model import Caller
+from raftlock.gateways.net.guard import Guards
+from raftlock.gateways.net.hosts import HostCheck
+from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock.gateways.ports import Priority
 from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web.handlers import PageHandlers
@@ -38,22 +32,22 @@ from raftlock.replica.access.authorization import Rights
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
-from raftlock.transport.connections import address_text
-from raftlock_wire.limits import (
-    HTTP_IDLE_TIMEOUT_S,
-)
 
 log = logging.getLogger("raftlock.http")
 
 STOP_TIMEOUT_S = 1.0
 FINISH_TIMEOUT_S = 3.0
 """How long a stopping node lets requests finish. One that it cuts off has an unknown outcome."""
-CALLER_LEFT = "499"
+CALLER_LEFT = 499
 """The status recorded for a request whose client disconnected, as in nginx."""
-BUG = "500"
-"""The status recorded when a handler raises an unexpected exception, which `Protocol` answers."""
+BAD_EXPECTATION = Response(
+    HTTPStatus.EXPECTATION_FAILED,
+    header_lines({"Content-Type": "text/plain; charset=utf-8"}),
+    b"the only supported Expect is 100-continue\n",
+)
 REQUEST_ID_SIZE_MAX = 128
 CONNECTIONS_OPEN = "raftlock_client_connections_open"
+_EXPECTATIONS = (b"", b"100-continue")
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 clock_s = partial(time.clock_gettime, _CLOCK)
@@ -84,36 +78,23 @@ class HttpServer:
         self._hosts = HostCheck(node.config)
         own = OwnNode(node.config.node_id, node.config.shard)
         PageHandlers(self._router, self._hosts, self._identify, own).add_to(self._routes)
-        # A disconnect cancels the handler, which is how a waiting acquire is withdrawn and a watch is closed.
-        self._runner = web.ServerRunner(
-            web.Server(self._serve, handler_cancellation=True), shutdown_timeout=STOP_TIMEOUT_S
+        connection = partial(
+            ApiConnection,
+            serve=self._start,
+            proxies=node.config.proxies,
+            caller_left=self._router.caller_left,
         )
-        self._guards: Guards | None = None
+        self._guards = Guards(connection, self._refused, node.descriptors)
         self._close_port: Callable[[], None] | None = None
-        self._in_progress = 0
-        self._answered: dict[tuple[str, ...], float] = {}
+        self._running: set[asyncio.Task[Any]] = set()
+        self._answered: dict[tuple[str, int], int] = {}
         self._durations: dict[str, Histogram] = {}
 
     # Lifecycle
 
     async def start(self) -> None:
         """Start listening, or raise OSError."""
-        await self._runner.setup()
-        server = self._runner.server
-        assert server is not None
-        bad_http = partial(self._node.count_http_refusal, "bad_http")
-        proxies = self._node.config.proxies
-        self._guards = Guards(
-            lambda: Protocol(
-                server,
-                bad_http=bad_http,
-                caller_left=self._router.caller_left,
-                idle_timeout_s=HTTP_IDLE_TIMEOUT_S,
-                proxies=proxies,
-            ),
-            self._refused,
-            self._node.descriptors,
-        )
+        self._loop = asyncio.get_running_loop()
         self._close_port = await self._node.listen_http(self._guards.incoming, self._refused)
 
     def _refused(self, address: str, reason: str, why: str) -> None:
@@ -122,7 +103,7 @@ class HttpServer:
 
     def evict(self) -> bool:
         """Close an idle connection to free its descriptor. Return whether there was one."""
-        return self._guards is not None and self._guards.evict()
+        return self._guards.evict()
 
     async def withdraw(self) -> None:
         """Withdraw the waiting acquires, and let the other requests finish, before the node stops."""
@@ -132,8 +113,14 @@ class HttpServer:
         """Stop listening, and cancel the requests in progress."""
         if self._close_port is not None:
             self._close_port()
-        await self._runner.cleanup()
+        await self._wait_for_requests()
+        await self._guards.close()
+        await self._wait_for_requests()
         await self._router.stop()
+
+    async def _wait_for_requests(self) -> None:
+        if self._running:
+            await asyncio.wait(self._running, timeout=STOP_TIMEOUT_S)
 
     # Requests
 
@@ -149,43 +136,64 @@ class HttpServer:
 
         return await self._router.local.authenticate(caller, of_connection)
 
-    async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer a request with its ID, and track it for the connection guard and the metrics."""
-        assert self._guards is not None
-        if request.headers.get("Expect"):
-            await meet_expectation(request)
-        transport = request.transport
+    def _start(self, request: Request) -> None:
+        request_id = id_of(request)
+        request.added_headers = b"X-Request-Id: %b\r\n" % request_id.encode()
+        if request.error:
+            self._node.count_http_refusal("bad_http")
+            why = f"malformed HTTP request: {request.error}"
+            request.respond(_as_response(Problem("bad-request", why, field="request"), request_id))
+        elif request.is_1_1 and request.headers.get(b"expect", b"").lower() not in _EXPECTATIONS:
+            request.respond(BAD_EXPECTATION)
+        else:
+            asyncio.Task(self._serve(request, request_id), loop=self._loop, eager_start=True)
+
+    async def _serve(self, request: Request, request_id: str) -> None:
+        """Answer a request, and count it."""
+        task = asyncio.current_task(self._loop)
+        assert task is not None
+        self._running.add(task)
+        # This is how a waiting acquire is withdrawn and a watch is closed.
+        request.on_hang_up = task.cancel
         route, handler = self._routes.find(request)
-        request[REQUEST_ID] = request_id = id_of(request)
         began_s = time.monotonic()
-        code = BUG
-        self._guards.request_begins(transport)
-        request.content.on_eof(partial(self._guards.request_is_complete, transport))
-        self._in_progress += 1
         try:
             try:
                 self._check_host(request)
                 response = await handler(request)
             except (Problem, Refused, NotServed) as error:
-                response = _refusal(error, request_id)
-                if self._node.stopping and _proxy_may_retry(request, error):
-                    response.set_status(HTTPStatus.TOO_EARLY)
+                response = self._refusal(request, request_id, error)
+            except Exception:  # noqa: BLE001
+                response = _bug(request, request_id)
             if self._node.draining:
                 # The client's next connection goes to a node that stays.
-                response.force_close()
-            code = str(response.status)
-            response.headers["X-Request-Id"] = request_id
-            return response
+                request.keep_alive = False
+            if response is not None and not request.status:
+                request.respond(response)
         except asyncio.CancelledError:
-            code = CALLER_LEFT
+            request.status = CALLER_LEFT
             raise
         finally:
-            self._in_progress -= 1
-            # A refusal can precede the end of the body, whose remainder would look like the start of the next request.
-            request.content.on_eof(partial(self._guards.request_ends, transport))
-            self._count(route, code, int((time.monotonic() - began_s) * 1e6))
+            self._running.discard(task)
+            # A cancelled task keeps its traceback, and with it this frame.
+            del task
+            if not request.is_answered:
+                request.connection.close()
+            self._count(route, request.status, int((time.monotonic() - began_s) * 1e6))
             if log.isEnabledFor(logging.DEBUG):
-                self._trace(request, route, code)
+                self._trace(request, request_id, route)
+
+    def _refusal(
+        self, request: Request, request_id: str, error: Problem | Refused | NotServed
+    ) -> Response:
+        problem = error if isinstance(error, Problem) else problem_of(error)
+        response = _as_response(problem, request_id)
+        if isinstance(error, Overloaded):
+            # If kept alive, the connection would occupy part of the reserve.
+            request.keep_alive = False
+        if self._node.stopping and _proxy_may_retry(request, error):
+            response.status = HTTPStatus.TOO_EARLY
+        return response
 
     def _admit(self, shard: int, caller: Caller, priority: Priority) -> None:
         if self._node.stopping:
@@ -215,19 +223,18 @@ class HttpServer:
         replica = self._node.replica
         return None if replica is None else replica.recorder.oldest
 
-    def _check_host(self, request: web.BaseRequest) -> None:
-        host = request.headers.get("Host", "")
-        if self._hosts.allows(host, request.path, has_key="Authorization" in request.headers):
+    def _check_host(self, request: Request) -> None:
+        host = request.header(b"host") or ""
+        if self._hosts.allows(host, request.path, has_key=b"authorization" in request.headers):
             return
         why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
-        address = "unknown" if request.transport is None else address_text(request.transport)
-        address = cast("Protocol", request.protocol).forwarded_address(request) or address
+        address = forwarded_address(request) or request.connection.guard.address
         self._node.warn("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
 
     # Metrics and tracing
 
-    def _count(self, route: str, code: str, took_us: int) -> None:
+    def _count(self, route: str, code: int, took_us: int) -> None:
         key = (route, code)
         self._answered[key] = self._answered.get(key, 0) + 1
         histogram = self._durations.get(route)
@@ -241,53 +248,61 @@ class HttpServer:
         return {
             **samples,
             CONNECTIONS_OPEN: {(): attached - self._router.local.idle_connections},
-            "raftlock_http_requests_total": {**self._answered},
+            "raftlock_http_requests_total": {
+                (route, f"{code:d}"): count for (route, code), count in self._answered.items()
+            },
             "raftlock_http_request_duration_seconds": {
                 (route,): (histogram, 1e-6) for route, histogram in self._durations.items()
             },
-            "raftlock_http_requests_in_progress": {(): self._in_progress},
+            "raftlock_http_requests_in_progress": {(): len(self._running)},
             "raftlock_http_withdrawals_in_progress": {(): self._router.withdrawals},
-            "raftlock_http_connections": {(): len(self._guards) if self._guards else 0},
+            "raftlock_http_connections": {(): len(self._guards)},
         }
 
     @staticmethod
-    def _trace(request: web.BaseRequest, route: str, code: str) -> None:
-        caller = request.get(CALLER)
+    def _trace(request: Request, request_id: str, route: str) -> None:
         logs.event(
             log,
             "http_request",
             level=logging.DEBUG,
             method=request.method,
             route=route,
-            code=code,
-            conn=caller.conn if caller is not None else 0,
-            request_id=request[REQUEST_ID],
+            code=f"{request.status:d}",
+            conn=request.caller.conn if request.caller is not None else 0,
+            request_id=request_id,
         )
 
 
-def id_of(request: web.BaseRequest) -> str:
+def id_of(request: Request) -> str:
     """Return the client's X-Request-Id if it is safe to log, and otherwise a new ID."""
-    given = request.headers.get("X-Request-Id", "")
+    given = request.header(b"x-request-id") or ""
     fits = 1 <= len(given) <= REQUEST_ID_SIZE_MAX and given.isascii() and given.isprintable()
-    return given if fits else new_id()
+    return given if fits else random.randbytes(8).hex()
 
 
-def _proxy_may_retry(request: web.BaseRequest, error: Problem | Refused | NotServed) -> bool:
+def _proxy_may_retry(request: Request, error: Problem | Refused | NotServed) -> bool:
     """Return whether to answer 425 instead of 503, for a proxy that has asked for it.
 
     A 503 can also mean an unknown outcome, and a proxy cannot read the body to tell the two apart.
     """
-    if not isinstance(error, NotServed) or request.headers.get("Raftlock-Retry-Status") != "425":
+    if not isinstance(error, NotServed) or request.header(b"raftlock-retry-status") != "425":
         return False
-    is_keyed = "Idempotency-Key" in request.headers and request.path.endswith("/acquire")
+    is_keyed = b"idempotency-key" in request.headers and request.path.endswith("/acquire")
     return problem_of(error).status == HTTPStatus.SERVICE_UNAVAILABLE and (
         is_keyed or not error.unknown
     )
 
 
-def _refusal(error: Problem | Refused | NotServed, request_id: str) -> web.Response:
-    response = as_response(error if isinstance(error, Problem) else problem_of(error), request_id)
-    if isinstance(error, Overloaded):
-        # If kept alive, the connection would occupy part of the reserve.
-        response.force_close()
-    return response
+def _bug(request: Request, request_id: str) -> Response:
+    """Log the exception that is being handled, and return the response for it."""
+    asked = {"method": request.method, "path": f"{request.path:.200}", "request_id": request_id}
+    logs.event(log, "http_failed", level=logging.ERROR, exc_info=True, **asked)
+    request.keep_alive = False
+    why = f"this is a bug in raftlock; see the http_failed event with request ID {request_id} in the node's log"
+    return _as_response(Problem("internal", why), request_id)
+
+
+def _as_response(problem: Problem, request_id: str) -> Response:
+    problem.extra["requestId"] = request_id
+    headers = header_lines({"Content-Type": CONTENT_TYPE, **NO_STORE, **problem.headers()})
+    return Response(problem.status, headers, problem.body())

@@ -4,11 +4,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from http import HTTPStatus
+from urllib.parse import parse_qsl
 
-from aiohttp import web
-
-from raftlock.gateways.http.endpoints.locks import answer, caller_of, read
-from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.http.callers import caller_of
+from raftlock.gateways.http.endpoints.locks import answer, read
 from raftlock.gateways.http.parsing import bodies
 from raftlock.gateways.http.parsing.fields import up_to
 from raftlock.gateways.http.parsing.queries import query_of, shard
@@ -16,6 +15,8 @@ from raftlock.gateways.http.problems import Problem, bad_field, problem_of
 from raftlock.gateways.http.routes import GET, POST, Routes
 from raftlock.gateways.local.errors import NotServed, Refused
 from raftlock.gateways.local.model import Caller
+from raftlock.gateways.net.hosts import HostCheck
+from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock.gateways.shards.router import Router, together
 from raftlock.gateways.web import safety
 from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
@@ -60,24 +61,26 @@ class PageHandlers:
         for name in STATIC_TYPES:
             routes.add(GET, f"/web/{name}", partial(self.static, name))
 
-    async def frame(self, request: web.BaseRequest) -> web.Response:
+    async def frame(self, request: Request) -> Response:
         """GET /: the same for everybody, with nothing about the cluster."""
         renderer = await self._renderer()
-        on_locks = "lock" in request.query or request.query.get("view") == "locks"
+        query = dict(parse_qsl(request.query, keep_blank_values=True))
+        on_locks = "lock" in query or query.get("view") == "locks"
         return _html(renderer.render("frame", on_locks=on_locks, served_by=self._served_by))
 
-    async def static(self, name: str, request: web.BaseRequest) -> web.Response:
+    async def static(self, name: str, request: Request) -> Response:
         """GET /web/NAME."""
         file = (await self._renderer()).static[name]
         headers = {**safety.HEADERS, "Cache-Control": "no-cache", "ETag": file.etag}
-        if request.headers.get("If-None-Match") == file.etag:
-            return web.Response(status=HTTPStatus.NOT_MODIFIED, headers=headers)
-        return web.Response(body=file.body, headers={**headers, "Content-Type": file.content_type})
+        if request.header(b"if-none-match") == file.etag:
+            return Response(HTTPStatus.NOT_MODIFIED, header_lines(headers))
+        headers["Content-Type"] = file.content_type
+        return Response(HTTPStatus.OK, header_lines(headers), file.body)
 
-    async def view(self, request: web.BaseRequest) -> web.Response:
+    async def view(self, request: Request) -> Response:
         """GET /web/view?…: the contents for the query of the page's own URL."""
         safety.require_own_page(request)
-        return _html(*await self.render_view(caller_of(request), request.rel_url.raw_query_string))
+        return _html(*await self.render_view(caller_of(request), request.query))
 
     async def render_view(
         self, caller: Caller, raw_query: str
@@ -144,10 +147,10 @@ class PageHandlers:
             view = "problem", {"kind": "no-cluster", "detail": ""}
         return problem.status, problem.headers(), view
 
-    async def force_release(self, request: web.BaseRequest) -> web.Response:
+    async def force_release(self, request: Request) -> Response:
         """POST /web/force-release: as in the API, but only of the token that the page showed."""
         safety.require_own_page(request)
-        host, has_key = request.headers.get("Host", ""), "Authorization" in request.headers
+        host, has_key = request.header(b"host") or "", b"authorization" in request.headers
         if not self._hosts.allows_change_from_page(host, has_key=has_key):
             raise Problem("forbidden", "add this page's host to the node's http_hosts by name")
         ending = bodies.ending(await read(request, own_page=True))
@@ -166,6 +169,6 @@ class PageHandlers:
 
 def _html(
     body: bytes, status: int = HTTPStatus.OK, headers: Mapping[str, str] | None = None
-) -> web.Response:
+) -> Response:
     every = {**safety.HEADERS, "Content-Type": "text/html; charset=utf-8", **(headers or {})}
-    return web.Response(body=body, status=status, headers=every)
+    return Response(status, header_lines(every), body)

@@ -6,9 +6,8 @@ request. A cluster without keys relies on the checks here, and on the check of t
 
 from urllib.parse import urlsplit
 
-from aiohttp import web
-
 from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.net.http1 import Request
 
 PAGE_HEADER = "X-Raftlock-Page"
 """Another origin can send this header only after a CORS preflight, which a node never approves."""
@@ -34,19 +33,19 @@ HEADERS = {
 }
 
 
-def require_own_page(request: web.BaseRequest) -> None:
+def require_own_page(request: Request) -> None:
     """Refuse a request that the page's script did not make."""
-    if PAGE_HEADER not in request.headers or not _is_same_origin(request):
+    if PAGE_HEADER.lower().encode() not in request.headers or not _is_same_origin(request):
         why = "only the node's own web page may use this path; programs use /api/v1"
         raise Problem("forbidden", why)
 
 
-def _is_same_origin(request: web.BaseRequest) -> bool:
+def _is_same_origin(request: Request) -> bool:
     # The browser's own verdict also holds behind a proxy that rewrites Host. It is not sent over plain HTTP.
-    if (site := request.headers.get("Sec-Fetch-Site")) is not None:
+    if (site := request.header(b"sec-fetch-site")) is not None:
         return site == "same-origin"
-    origin = request.headers.get("Origin")
+    origin = request.header(b"origin")
     try:
-        return origin is None or urlsplit(origin).netloc == request.headers.get("Host")
+        return origin is None or urlsplit(origin).netloc == request.header(b"host")
     except ValueError:
         return False

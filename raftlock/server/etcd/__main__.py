@@ -20,7 +20,7 @@ from raftlock.gateways.etcd.net.server import ALPN_PROTOCOLS, Server
 from raftlock.gateways.etcd.order import SERVING, GatewayMember, Order
 from raftlock.gateways.etcd.services import EtcdServices
 from raftlock.gateways.etcd.upstream import pool
-from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.net.hosts import HostCheck
 from raftlock.server.config.reload import POLL_EVERY_S
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.log_throttle import LogThrottle

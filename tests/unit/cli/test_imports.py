@@ -14,7 +14,7 @@ FOR_NODES = {
     "raftlock.audit",
     "raftlock_wire.requests",
     "uvloop",
-    "aiohttp",
+    "httptools",
     "pyarrow",
 }
 SLOW = {"pathlib", "shutil", "hashlib", "importlib.metadata", "click.shell_completion"}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.net.hosts import HostCheck
 from raftlock.server.config.load import config_from
 
 LOCKS = "/api/v1/locks"

@@ -36,14 +36,14 @@ def _no_socket(monkeypatch: pytest.MonkeyPatch) -> None:
 def post(core: ScriptedCore, operation: str, ttl: float) -> dict[str, Any]:
     """Return the body of the response, once the node has been asked all that follows from the request."""
     body = {"resourceId": "r", "clientId": "me", "lockToken": TOKEN, "ttl": ttl}
-    transport = SimpleNamespace(is_closing=lambda: False)
+    request = SimpleNamespace(body=body, header={}.get, is_open=True)
 
     async def main() -> Any:
         client = gateway(core)
         router: Any = SimpleNamespace(of=lambda _name: client, clock=client.clock)
         handler = getattr(locks.LockHandlers(router), operation)
         try:
-            return (await handler(SimpleNamespace(body=body, headers={}, transport=transport))).body
+            return (await handler(request)).body
         except (Refused, NotServed) as error:
             return problem_of(error).body()
         except Problem as problem:

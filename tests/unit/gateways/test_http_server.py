@@ -13,8 +13,8 @@ from urllib.parse import quote
 import pytest
 import pytest_asyncio
 
-from raftlock.gateways.http import guard
 from raftlock.gateways.http.server import HttpServer
+from raftlock.gateways.net import guard
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter
@@ -46,7 +46,7 @@ class BrokenNode:
         self.descriptors = Descriptors(files=1_024, tls=False)
         self.certificates = SimpleNamespace(for_clients=lambda: None, expiries_s={})
         self.reloader = SimpleNamespace(failed={})
-        self.tokens = SimpleNamespace(verifier=SimpleNamespace(rings={}), counts={})
+        self.tokens = SimpleNamespace(samples=dict)
         self.replica = None
         self.meter = Meter()
 
@@ -161,7 +161,7 @@ async def test_a_bug_is_a_problem_with_the_requests_id(
 async def test_refusal_is_a_problem_response(
     server: Server, method: str, path: str, body: str, status: int, kind: str
 ) -> None:
-    """Whoever refuses it, aiohttp's router included: problem details, with an id that was made for it."""
+    """Whoever refuses it, the router included: problem details, with an id that was made for it."""
     found, headers, problem = await server.ask(method, path, body)
 
     assert (found, problem["status"], headers["content-type"]) == (

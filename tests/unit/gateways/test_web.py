@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.local.model import GetResult, LockPage, Members
+from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web import wording
 from raftlock.gateways.web.views import charts, history, nodes, search

@@ -1,15 +1,12 @@
 """What the connections of both HTTP versions share."""
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftlock.gateways.etcd.net.calls import Calls
 from raftlock.gateways.etcd.net.memory import Memory
 from raftlock.gateways.etcd.rpc import Peer
-from raftlock.gateways.http.guard import Guards
-from raftlock.transport.connections import LINGER_S, address_text
-from raftlock.transport.tls import shown_name
+from raftlock.gateways.net.guard import Guard, Guarded, Guards
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,14 +20,14 @@ class Port:
     """Takes the address, a short reason and a message."""
 
 
-class Connection(asyncio.Protocol):
+class Connection(Guarded):
     """A connection whose version of HTTP is known."""
 
-    def __init__(self, port: Port, transport: asyncio.Transport) -> None:
+    def __init__(self, port: Port, guard: Guard) -> None:
+        super().__init__(guard)
         self.port = port
-        self.transport = transport
-        address = address_text(transport)
-        self.peer = Peer(address.rpartition(":")[0], address, shown_name(transport) or None)
+        host = guard.address.rpartition(":")[0]
+        self.peer = Peer(host, guard.address, guard.certificate_name or None)
         self.closed = False
 
     def held_size(self) -> int:
@@ -49,13 +46,13 @@ class Connection(asyncio.Protocol):
         self.transport.abort()
 
     def close(self) -> None:
-        """Close the connection once its output is written, or soon if the client does not read."""
+        """See Guarded."""
         if not self.closed:
             self.closed = True
-            self.transport.close()
-            asyncio.get_running_loop().call_later(LINGER_S, self.transport.abort)
+            super().close()
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+    def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
         self.closed = True
+        super().connection_lost(exc)
         self.report()

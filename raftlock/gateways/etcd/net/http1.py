@@ -1,11 +1,9 @@
-"""HTTP/1.1 by aiohttp. No other module imports it."""
+"""Makes an exchange of each HTTP/1.1 request, and counts the memory that it holds."""
 
 import asyncio
-from functools import partial
+from functools import cache
 from http import HTTPStatus
 
-from aiohttp import HttpVersion11, web
-from aiohttp.http import HttpProcessingError
 from msgspec.json import encode
 
 from raftlock.gateways.etcd.net import limits
@@ -14,158 +12,101 @@ from raftlock.gateways.etcd.net.connection import Connection, Port
 from raftlock.gateways.etcd.net.exchange import Exchange
 from raftlock.gateways.etcd.net.json_api import JSON, error_fields
 from raftlock.gateways.etcd.rpc import Code, RpcError
-from raftlock_wire.limits import HTTP_HEADER_SIZE_MAX
+from raftlock.gateways.net import http1
+from raftlock.gateways.net.guard import Guard
 
 
-class Http1Connection(Connection):
-    """Passes a connection to aiohttp, and counts what that holds for it."""
+class Http1Connection(Connection, http1.Connection):
+    """Starts a call for each request."""
 
-    def __init__(self, port: Port, transport: asyncio.Transport, api: Api[Exchange]) -> None:
-        super().__init__(port, transport)
+    def __init__(self, port: Port, guard: Guard, api: Api[Exchange]) -> None:
+        super().__init__(port, guard)
         self._api = api
-        self._size = 0
-        """An upper bound: all that has arrived since the last exact count."""
-        self._handler = _Handler(web.Server(self._serve, handler_cancellation=True), self)
-        self._handler.connection_made(transport)
+        self.call_size = 0
+        """What the current call holds."""
 
     def held_size(self) -> int:
         """See Connection."""
-        return self._size
+        return self.call_size + self.input_size()
 
-    def count(self, size: int) -> None:
-        """Record what the current request holds."""
-        self._size = max(self._size, size) if self._handler.has_pipelined() else size
-        self.report()
-
-    async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
-        guards, transport = self.port.guards, self.transport
-        guards.request_begins(transport)
-        request.content.on_eof(partial(guards.request_is_complete, transport))
-        exchange = _Request(self, request)
-        try:
-            self.port.calls.start(self._api, exchange)
-            if exchange.task is not None:
-                # aiohttp cancels this task when the client hangs up. The call's own is cancelled at most once.
-                await asyncio.wait([exchange.task])
-        finally:
-            exchange.abandon()
-            exchange.close()
-            request.content.on_eof(partial(guards.request_ends, transport))
-        return exchange.response
+    def serve(self, request: http1.Request) -> None:
+        """See http1.Connection."""
+        if request.error:
+            why = "malformed HTTP request"
+            self.port.refused(self.peer.address, "bad_http", why)
+            body = encode(error_fields(RpcError(Code.INVALID_ARGUMENT, why)))
+            request.respond(http1.Response(HTTPStatus.BAD_REQUEST, _header(JSON), body))
+        else:
+            self.port.calls.start(self._api, _Request(self, request))
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
-        self._size += len(data)
-        self._handler.data_received(data)
+        super().data_received(data)
         self.report()
-
-    def pause_writing(self) -> None:
-        """See asyncio.BaseProtocol."""
-        self._handler.pause_writing()
-        # Not within the write that caused this, which must not find its transport closed.
-        asyncio.get_running_loop().call_soon(self.report)
 
     def resume_writing(self) -> None:
         """See asyncio.BaseProtocol."""
-        self._handler.resume_writing()
+        super().resume_writing()
         asyncio.get_running_loop().call_soon(self.report)
 
-    def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.BaseProtocol."""
-        super().connection_lost(exc)
-        self._handler.connection_lost(exc)
 
-
-class _Handler(web.RequestHandler):
-    """aiohttp's protocol, with etcd's form of error for a malformed request."""
-
-    __slots__ = ("_refused",)
-
-    def __init__(self, server: web.Server, connection: Http1Connection) -> None:
-        super().__init__(
-            server,
-            loop=asyncio.get_running_loop(),
-            auto_decompress=False,
-            max_field_size=HTTP_HEADER_SIZE_MAX,
-            read_bufsize=limits.READ_SIZE_PER_TURN,
-            access_log=None,  # type: ignore[arg-type]  # aiohttp documents None as off
-        )
-        self._refused = partial(connection.port.refused, connection.peer.address, "bad_http")
-
-    def has_pipelined(self) -> bool:
-        """Return whether further requests wait behind the current one."""
-        return bool(self._messages)
-
-    def handle_error(
-        self,
-        request: web.BaseRequest,
-        status: int = HTTPStatus.INTERNAL_SERVER_ERROR,
-        exc: BaseException | None = None,
-        message: str | None = None,
-    ) -> web.StreamResponse:
-        """Answer a malformed request, and close the connection."""
-        if status != HTTPStatus.BAD_REQUEST:
-            return super().handle_error(request, status, exc, message)
-        # aiohttp's message quotes the request, which may hold a token.
-        why = "malformed HTTP request"
-        self._refused(why)
-        body = encode(error_fields(RpcError(Code.INVALID_ARGUMENT, why)))
-        response = web.Response(status=status, body=body, content_type=JSON)
-        response.force_close()
-        return response
+@cache
+def _header(content_type: str) -> bytes:
+    return http1.header_lines({"Content-Type": content_type})
 
 
 class _Request(Exchange):
     """One request of a connection."""
 
-    __slots__ = ("_connection", "_ended", "_expects", "_held_size", "_request", "_whole", "response")  # fmt: skip
+    __slots__ = ("_connection", "_request", "_whole")
 
-    def __init__(self, connection: Http1Connection, request: web.BaseRequest) -> None:
-        headers = {name.lower(): value for name, value in request.raw_headers}
-        headers[b":method"] = request.method.encode()
-        headers[b":path"] = request.rel_url.raw_path_qs.encode(errors="replace")
-        headers[b":authority"] = headers.get(b"host", b"")
-        super().__init__(connection.peer, headers)
+    def __init__(self, connection: Http1Connection, request: http1.Request) -> None:
+        own = {
+            b":method": request.method.encode(),
+            b":path": f"{request.path}?{request.query}".encode(),
+            b":authority": request.headers.get(b"host", b""),
+        }
+        super().__init__(connection.peer, request.headers | own)
         self._connection = connection
         self._request = request
-        self.response = web.StreamResponse(status=HTTPStatus.INTERNAL_SERVER_ERROR)
-        self._expects = (
-            request.version == HttpVersion11
-            and headers.get(b"expect", b"").lower() == b"100-continue"
-        )
-        self._ended = False
         self._whole = False
         """Whether the response has a length, so that nothing can be added to it."""
-        # aiohttp keeps the headers twice, as bytes and as text.
-        headers_size = 2 * sum(len(name) + len(value) for name, value in request.raw_headers)
-        self._held_size = limits.CALL_SIZE + headers_size
-        """Apart from the body as it arrived, so negative once much of that is released."""
-        self.hold(0)
+        request.on_hang_up = self.abandon
+        self.hold(limits.CALL_SIZE + sum(map(len, [*self.headers, *self.headers.values()])))
 
     async def read(self) -> bytes:
         """See Exchange."""
         try:
-            if self._expects and not self.responding:
-                self._expects = False
-                self._connection.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            return await self._request.content.readany()
-        except web.RequestPayloadError, HttpProcessingError, OSError:
-            self.response.force_close()
+            data = await self._request.read()
+        except http1.BadBody:
             raise RpcError(Code.INVALID_ARGUMENT, "malformed HTTP request body") from None
+        self.hold(len(data))
+        return data
+
+    async def read_all(self, size_max: int) -> bytes:
+        """See Exchange."""
+        # Most requests arrive with their headers, and need no timer.
+        if self._request.is_complete and len(self._request.body) <= size_max:
+            return await self.read()
+        return await super().read_all(size_max)
 
     def hold(self, size: int) -> None:
         """See Exchange."""
-        if not self._ended:
-            self._held_size += size
-            self._connection.count(self._held_size + self._request.content.total_bytes)
+        if not self._request.is_answered:
+            self._connection.call_size += size
+            self._connection.report()
 
     async def respond(self, status: int, content_type: str, body: bytes) -> None:
         """See Exchange."""
-        self._whole = True
-        self.response.content_length = len(body)
+        self.responding = self._whole = True
+        if len(body) <= limits.WRITE_SIZE_MAX:
+            self._request.respond(http1.Response(status, _header(content_type), body))
+            return
         self.hold(len(body))
-        for start in range(0, max(len(body), 1), limits.WRITE_SIZE_MAX):
-            await self._write(status, content_type, body[start : start + limits.WRITE_SIZE_MAX])
+        self._request.begin(status, _header(content_type), len(body))
+        for start in range(0, len(body), limits.WRITE_SIZE_MAX):
+            await self._request.send(body[start : start + limits.WRITE_SIZE_MAX])
+        self._request.end()
 
     async def send_chunk(self, content_type: str, data: bytes) -> None:
         """See Exchange."""
@@ -173,29 +114,25 @@ class _Request(Exchange):
             # The call was interrupted halfway through its response.
             self._connection.close()
             return
-        # A stream's request need never be complete.
-        self._connection.port.guards.request_is_complete(self._connection.transport)
-        await self._write(HTTPStatus.OK, content_type, data)
+        if not self.responding:
+            self.responding = True
+            self._request.begin(HTTPStatus.OK, _header(content_type))
+        self.hold(len(data))
+        try:
+            await self._request.send(data)
+        finally:
+            self.hold(-len(data))
+        # A handler that sends in a loop must leave turns to others, and notice its cancellation.
+        await asyncio.sleep(0)
 
     async def end_chunks(self) -> None:
-        """See Exchange. aiohttp ends the response when it is returned."""
+        """See Exchange."""
+        self._request.end()
 
-    async def _write(self, status: int, content_type: str, data: bytes) -> None:
-        if not self._ended and not self._connection.closed:
-            try:
-                if not self.responding:
-                    self.responding = True
-                    self.response.set_status(status)
-                    self.response.content_type = content_type
-                    await self.response.prepare(self._request)
-                await self.response.write(data)
-            except OSError:
-                self._connection.close()
-        # A handler that sends in a loop must leave turns to others, and notice its cancellation.
-        if not self._whole:
-            await asyncio.sleep(0)
-
-    def close(self) -> None:
-        """Release what the request holds."""
-        self._ended = True
-        self._connection.count(0)
+    def end_call(self) -> None:
+        """See Exchange."""
+        super().end_call()
+        if not self._request.is_answered:
+            self._connection.close()
+        self._connection.call_size = 0
+        self._connection.report()

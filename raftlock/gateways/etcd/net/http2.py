@@ -12,6 +12,7 @@ from raftlock.gateways.etcd.net.authority import AuthorityFilter
 from raftlock.gateways.etcd.net.calls import Api
 from raftlock.gateways.etcd.net.connection import Connection, Port
 from raftlock.gateways.etcd.net.exchange import Exchange, Headers
+from raftlock.gateways.net.guard import Guard
 
 _CONFIGURATION = ngh2.Configuration(
     # The window opens only as handlers read.
@@ -43,10 +44,10 @@ class Http2Connection(Connection):
     def __init__(
         self,
         port: Port,
-        transport: asyncio.Transport,
+        guard: Guard,
         api_of: Callable[[Http2Stream], Api[Http2Stream]],
     ) -> None:
-        super().__init__(port, transport)
+        super().__init__(port, guard)
         self._api_of = api_of
         self._loop = asyncio.get_running_loop()
         self.session = ngh2.Connection(ngh2.Role.SERVER, _CONFIGURATION)
@@ -62,7 +63,6 @@ class Http2Connection(Connection):
         self.writing_paused = False
         self._unparsed = b""
         self._authority = AuthorityFilter(_accepts)
-        self._greeted = False
         self._flush_is_due = False
 
     def held_size(self) -> int:
@@ -125,7 +125,7 @@ class Http2Connection(Connection):
                 streams[event.stream_id].received(event.data, event.end_stream)
             elif type(event) is ngh2.RequestReceived:
                 if not streams:
-                    self.port.guards.request_is_complete(self.transport)
+                    self.guard.protect()
                 stream = streams[event.stream_id] = Http2Stream(self, event, len(streams) + 1)
                 opened.append(stream)
             elif type(event) is ngh2.StreamClosed:
@@ -133,13 +133,12 @@ class Http2Connection(Connection):
                 if (closed := streams.pop(event.stream_id, None)) is not None:
                     closed.close()
                     if not streams:
-                        self.port.guards.may_evict(self.transport)
+                        self.guard.may_evict()
             elif type(event) is ngh2.TrailersReceived:
                 streams[event.stream_id].received(b"", True)
-            elif type(event) is ngh2.SettingsReceived and not self._greeted:
+            elif type(event) is ngh2.SettingsReceived and not self.closed:
                 # gRPC clients keep idle connections, so from here on there is no timeout.
-                self._greeted = True
-                self.port.guards.request_begins(self.transport)
+                self.guard.on_deadline = None
             elif type(event) is ngh2.ConnectionClosed:
                 # Go's client says goodbye with a GOAWAY that names one of its own streams, which is no cause for alarm.
                 if event.error_code and not event.debug_data.startswith(b"GOAWAY"):

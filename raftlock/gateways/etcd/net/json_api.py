@@ -12,7 +12,7 @@ from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import json_codec, limits
 from raftlock.gateways.etcd.net.exchange import Exchange, shown, unimplemented
 from raftlock.gateways.etcd.rpc import Code, Page, RpcError, Services, Streaming, Unary
-from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.net.hosts import HostCheck
 from raftlock.transport.hosts import ip_of
 
 JSON = "application/json"

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, cast
+from typing import Protocol
 
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.net.authority import PREFACE
@@ -15,8 +15,8 @@ from raftlock.gateways.etcd.net.http2 import Http2Connection, Http2Stream
 from raftlock.gateways.etcd.net.json_api import JsonApi
 from raftlock.gateways.etcd.net.memory import Memory
 from raftlock.gateways.etcd.rpc import Services
-from raftlock.gateways.http.guard import Guards
-from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.net.guard import Guard, Guarded, Guards
+from raftlock.gateways.net.hosts import HostCheck
 
 ALPN_PROTOCOLS = ("h2", "http/1.1")
 
@@ -51,12 +51,8 @@ class Server:
         self._warn = warn
         self._grpc = GrpcApi(services)
         self._json = JsonApi(services, hosts, self._refused)
-        self._open: set[_Switch] = set()
-        guards = Guards(
-            lambda: _Switch(self._open, self._connection),
-            self._refused,
-            _ConnectionLimit(connections_max),
-        )
+        limit = _ConnectionLimit(connections_max)
+        guards = Guards(lambda guard: _Switch(guard, self._connection), self._refused, limit)
         self.port = Port(guards, Memory(), Calls(), self._refused)
 
     def incoming(self) -> asyncio.Protocol:
@@ -74,61 +70,31 @@ class Server:
     async def stop(self) -> None:
         """End the calls with Unavailable and close the connections, without waiting for any client."""
         await self.port.calls.stop()
-        # aiohttp ends a response in the turn after its call.
-        await asyncio.sleep(0)
-        for switch in list(self._open):
-            switch.close()
-        await asyncio.sleep(0)
+        await self.port.guards.close()
 
     def _refused(self, address: str, reason: str, why: str) -> None:
         self._warn("client_refused", address=address, reason=reason, why=why)
 
-    def _connection(self, transport: asyncio.Transport, first: bytes) -> Connection:
+    def _connection(self, guard: Guard, first: bytes) -> Connection:
         if first.startswith(PREFACE):
-            return Http2Connection(self.port, transport, self._api_of)
-        return Http1Connection(self.port, transport, self._json)
+            return Http2Connection(self.port, guard, self._api_of)
+        return Http1Connection(self.port, guard, self._json)
 
     def _api_of(self, stream: Http2Stream) -> Api[Http2Stream]:
         # JSON arrives here too: over TLS, curl and Go's HTTP client choose HTTP/2.
         return self._grpc if is_grpc(stream.headers) else self._json
 
 
-class _Switch(asyncio.Protocol):
-    """Waits until the first bytes show the version of HTTP, then forwards everything to a Connection."""
+class _Switch(Guarded):
+    """Waits until the first bytes show the version of HTTP, then leaves its place to a Connection."""
 
-    def __init__(
-        self, all_open: set[_Switch], make: Callable[[asyncio.Transport, bytes], Connection]
-    ) -> None:
-        self._all_open = all_open
+    def __init__(self, guard: Guard, make: Callable[[Guard, bytes], Connection]) -> None:
+        super().__init__(guard)
         self._make = make
         self._first = b""
-        self._connection: Connection | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-        self._all_open.add(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._connection is None:
-            data, self._first = self._first + data, b""
-            if len(data) < len(PREFACE) and PREFACE.startswith(data):
-                self._first = data
-                return
-            self._connection = self._make(self._transport, data)
-        self._connection.data_received(data)
-
-    def pause_writing(self) -> None:
-        if self._connection is not None:
-            self._connection.pause_writing()
-
-    def resume_writing(self) -> None:
-        if self._connection is not None:
-            self._connection.resume_writing()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._all_open.discard(self)
-        if self._connection is not None:
-            self._connection.connection_lost(exc)
-
-    def close(self) -> None:
-        (self._connection or self._transport).close()
+        self._first = data = self._first + data
+        if len(data) >= len(PREFACE) or not PREFACE.startswith(data):
+            self.guard.inner = self._make(self.guard, data)
+            self.guard.inner.data_received(data)

@@ -6,16 +6,16 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlencode
 
-from aiohttp import web
-
 from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
-from raftlock.gateways.http.endpoints.locks import caller_of
+from raftlock.gateways.http.callers import caller_of
+from raftlock.gateways.http.endpoints.locks import answer
 from raftlock.gateways.http.parsing.fields import check_text, number, only, show, text_up_to
 from raftlock.gateways.http.parsing.queries import BETWEEN_SHARDS, query_of, shard
-from raftlock.gateways.http.problems import bad_field, line
+from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.http.routes import GET, Routes
 from raftlock.gateways.local.model import AuditPage, AuditRequest, Caller
+from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock.gateways.shards.audit import Place, read_audit
 from raftlock.gateways.shards.router import Router, together
 from raftlock_wire import limits
@@ -47,9 +47,9 @@ class RecordsHandler:
         """Add the route."""
         routes.add(GET, PATH, self.records)
 
-    async def records(self, request: web.BaseRequest) -> web.Response:
+    async def records(self, request: Request) -> Response:
         """GET …?resource=&prefix=&owner=&token=&operation=&since=&until=&from=&limit=&shard=."""
-        router, query = self._router, query_of(request.rel_url.raw_query_string)
+        router, query = self._router, query_of(request.query)
         page, caller = records_page(query), caller_of(request)
         chosen = only_one = shard(query, router.count)
         if chosen is None and page.resource is not None:
@@ -59,9 +59,6 @@ class RecordsHandler:
         places = [(part.next_index, part.next_position) for part in parts.values()]
         is_complete = all(part.complete for part in parts.values())
         following = None if is_complete else next_path(page, places, chosen)
-        headers = {"Cache-Control": "no-store"}
-        if following is not None:
-            headers["Link"] = f'<{following}>; rel="next"'
         coverage = await together([self._coverage(n, parts[n], caller) for n in shards])
         body = {
             "records": [self._record(*one) for one in records],
@@ -72,7 +69,10 @@ class RecordsHandler:
         }
         if router.count > 1:
             body["shards"] = [{"shard": n, **one} for n, one in zip(shards, coverage, strict=True)]
-        return web.Response(body=line(body), content_type="application/json", headers=headers)
+        response = answer(body)
+        if following is not None:
+            response.headers += header_lines({"Link": f'<{following}>; rel="next"'})
+        return response
 
     def _record(self, number: int, row: Mapping[str, Any]) -> dict[str, Any]:
         record = {name: value for name, value in row.items() if value != ""}

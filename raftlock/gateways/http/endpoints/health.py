@@ -3,9 +3,8 @@
 import time
 from typing import Any
 
-from aiohttp import web
-
-from raftlock.gateways.http.endpoints.locks import NO_STORE, answer, caller_of
+from raftlock.gateways.http.callers import caller_of
+from raftlock.gateways.http.endpoints.locks import NO_STORE, answer
 from raftlock.gateways.http.openapi import document
 from raftlock.gateways.http.parsing import fields, queries
 from raftlock.gateways.http.ports import HttpHost
@@ -13,6 +12,7 @@ from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.routes import GET, Routes
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S
 from raftlock.gateways.local.model import Caller
+from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock.gateways.shards.router import Router
 from raftlock.telemetry.exposition import Exposition
 from raftlock.version import package_version
@@ -42,12 +42,12 @@ class NodeHandlers:
         routes.add(GET, "/metrics", self.metrics)
         routes.add(GET, "/api/v1/openapi.json", self.openapi)
 
-    async def healthz(self, request: web.BaseRequest) -> web.Response:
+    async def healthz(self, request: Request) -> Response:
         """GET /healthz: the process is alive and its event loop responds."""
         del request
         return answer({"status": "ok"})
 
-    async def readyz(self, request: web.BaseRequest) -> web.Response:
+    async def readyz(self, request: Request) -> Response:
         """GET /readyz: this node can serve requests, itself or through the leader, on all of its ports.
 
         A node that has just started must also catch up first. Until then it could not take over, so a rolling restart
@@ -85,9 +85,9 @@ class NodeHandlers:
             self._has_caught_up = True
         return answer({"status": "ready", "leader": replica.raft.leader_id})
 
-    async def statusz(self, request: web.BaseRequest) -> web.Response:
+    async def statusz(self, request: Request) -> Response:
         """GET /statusz?shard=: this node's status as JSON, or that of a node of another shard."""
-        query = queries.query_of(request.rel_url.raw_query_string)
+        query = queries.query_of(request.query)
         fields.only(query, ("shard",))
         shard = queries.shard(query, self._router.count)
         if shard is not None and shard != self._router.own:
@@ -117,14 +117,14 @@ class NodeHandlers:
             shown["members"] = [_member(m, is_voter=m.voter) for m in members]
         return shown
 
-    async def metrics(self, request: web.BaseRequest) -> web.Response:
+    async def metrics(self, request: Request) -> Response:
         """GET /metrics: the Prometheus text format, or OpenMetrics on request."""
         if self._exposition is None:
             raise Problem("not-found", 'metrics are disabled on this node (metrics = "off")')
-        text, content_type = self._exposition.render(request.headers.get("Accept", ""))
-        return web.Response(body=text, headers={"Content-Type": content_type, **NO_STORE})
+        text, content_type = self._exposition.render(request.header(b"accept") or "")
+        return Response(200, header_lines({"Content-Type": content_type, **NO_STORE}), text)
 
-    async def openapi(self, request: web.BaseRequest) -> web.Response:
+    async def openapi(self, request: Request) -> Response:
         """GET /api/v1/openapi.json: the description of this API."""
         del request
         return answer(document())

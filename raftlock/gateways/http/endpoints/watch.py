@@ -7,15 +7,14 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from aiohttp import web
-
 from raftlock.gateways.http import views
-from raftlock.gateways.http.endpoints.locks import NO_STORE, caller_of
+from raftlock.gateways.http.callers import caller_of
+from raftlock.gateways.http.endpoints.locks import NO_STORE
 from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.ports import ConnectionBudget
-from raftlock.gateways.http.protocol import REQUEST_ID
 from raftlock.gateways.http.routes import Routes
 from raftlock.gateways.local.errors import Overloaded, WatchClosed
+from raftlock.gateways.net.http1 import Request, header_lines
 from raftlock.gateways.shards.router import Router
 from raftlock.gateways.shards.watch import Cursors, MergedBatch, MergedWatch
 from raftlock_wire import limits
@@ -48,10 +47,10 @@ class WatchHandler:
         """Add the route."""
         routes.add(("GET",), PATH, self.watch)
 
-    async def watch(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def watch(self, request: Request) -> None:
         """GET …?resource=&prefix=&after=&shard=."""
-        query = queries.query_of(request.rel_url.raw_query_string)
-        wanted = queries.watch(query, request.headers.get("Last-Event-ID"))
+        query = queries.query_of(request.query)
+        wanted = queries.watch(query, request.header(b"last-event-id"))
         router = self._router
         only = queries.shard(query, router.count)
         if only is None and not wanted.prefix:
@@ -66,42 +65,40 @@ class WatchHandler:
         try:
             with contextlib.closing(watch):
                 await watch.open()
-                return await self._stream(request, watch)
+                await self._stream(request, watch)
         finally:
             self._open -= 1
 
-    async def _stream(self, request: web.BaseRequest, watch: MergedWatch) -> web.StreamResponse:
-        response = web.StreamResponse(headers={**HEADERS, "X-Request-Id": request[REQUEST_ID]})
-        response.force_close()
+    async def _stream(self, request: Request, watch: MergedWatch) -> None:
+        request.keep_alive = False
+        request.begin(200, header_lines(HEADERS))
         try:
-            await response.prepare(request)
-            await _write(response, f"retry: {RECONNECT_MS}\n\n")
+            await _write(request, f"retry: {RECONNECT_MS}\n\n")
             try:
                 while True:
-                    await self._send(response, events_of(await watch.next_batch(), watch))
+                    await self._send(request, events_of(await watch.next_batch(), watch))
             except WatchClosed as closed:
-                await _write(response, event(CLOSED, {"cause": closed.cause, "detail": closed.why}))
-        except ConnectionError, TimeoutError:
+                await _write(request, event(CLOSED, {"cause": closed.cause, "detail": closed.why}))
+            request.end()
+        except TimeoutError:
             # A graceful close would wait for a reader that has stopped reading.
-            if request.transport is not None:
-                request.transport.abort()
-        return response
+            request.connection.transport.abort()
 
-    async def _send(self, response: web.StreamResponse, events: Iterator[str]) -> None:
+    async def _send(self, request: Request, events: Iterator[str]) -> None:
         while True:
             # Streams take turns. If all encoded a large batch at once, the node would miss its heartbeats.
             async with self._encoding:
                 await asyncio.sleep(0)
                 some = list(itertools.islice(events, EVENTS_AT_ONCE))
             if some:
-                await _write(response, "".join(some))
+                await _write(request, "".join(some))
             if len(some) < EVENTS_AT_ONCE:
                 return
 
 
-async def _write(response: web.StreamResponse, text: str) -> None:
+async def _write(request: Request, text: str) -> None:
     async with asyncio.timeout(limits.UNREAD_MS / 1_000):
-        await response.write(text.encode())
+        await request.send(text.encode())
 
 
 def events_of(batch: MergedBatch, watch: MergedWatch) -> Iterator[str]:

@@ -46,7 +46,7 @@ def resource_in_path(raw: str) -> str:
 
 
 def query_of(raw: str) -> dict[str, str]:
-    """Decode a query string, refusing invalid UTF-8. aiohttp would substitute U+FFFD, which names a different lock."""
+    """Decode a query string, refusing invalid UTF-8: with U+FFFD in its place it would name a different lock."""
     try:
         pairs = parse_qsl(raw, keep_blank_values=True, errors="strict")
     except UnicodeDecodeError:

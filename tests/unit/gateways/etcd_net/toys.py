@@ -13,7 +13,7 @@ import ngh2
 from raftlock.gateways.etcd.net.server import Server
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Code, Page, RpcError, Services, Streaming, Unary
-from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.net.hosts import HostCheck
 
 PATIENCE_S = 30
 
