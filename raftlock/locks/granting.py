@@ -57,13 +57,16 @@ def _is_next(state: State, waiter: Waiter) -> bool:
 
 def issue(
     state: State,
-    session: Session,
+    session: Session | None,
     asked: AnyAcquire | Waiter,
     principal: str,
     address: str,
     offer: bool = False,
 ) -> Grant:
-    """Grant all claims under the next fencing token (P3), or only offer them (L10)."""
+    """Grant all claims under the next fencing token (P3), or only offer them (L10).
+
+    The session's slot records the grant. A keyed acquire has none.
+    """
     grant_state, status = _OFFERED if offer else _HELD
     state.token += 1
     grant = Grant(
@@ -90,6 +93,8 @@ def issue(
         grant = with_claims(grant, asked.claims)
         slot_size += claims_size(grant.claims, REMEMBERED_SIZE)
     slot_size += state.grants.add(grant)
+    if session is None:
+        return grant
     state.sessions.record(session, asked.slot, Outcome(asked.n, status, grant, (), slot_size))
     if not grant.ttl_ms:
         session.locks[grant.token] = grant.resource

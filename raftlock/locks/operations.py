@@ -5,11 +5,12 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from raftlock.locks.commands import acquire, cluster, keys, leases, sessions, shards, sweeps
+from raftlock.locks.commands import acquire, cluster, keyed, keys, leases, sessions, shards, sweeps
 from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
 from raftlock.locks.versions import (
     CLAIMS_SINCE,
+    KEYED_SINCE,
     KEYS_SINCE,
     RECOVERY_WAIT_SINCE,
     SETTINGS_SINCE,
@@ -129,6 +130,8 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.AcquireClaims: Operation(LOG, P.LOCK, acquire.acquire,
                                sheddable=True, in_session=True, acquires=True, since=CLAIMS_SINCE,
                                scope=NAME),
+    r.AcquireKeyed:  Operation(LOG, P.LOCK, keyed.acquire_keyed,
+                               sheddable=True, acquires=True, since=KEYED_SINCE, scope=NAME),
     r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
     r.Renew:         Operation(RENEW, P.HOLDER),
     r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms",

@@ -9,6 +9,7 @@ from raftlock.locks.placement import Placement
 from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import Grants
 from raftlock.locks.store.holder_set import HolderSet
+from raftlock.locks.store.keyed import KeyedOutcomes
 from raftlock.locks.store.ledger import Ledger
 from raftlock.locks.store.name_index import NameIndex
 from raftlock.locks.store.queues import Queues
@@ -39,11 +40,12 @@ class State:
         self.clear()
 
     def clear(self) -> None:
-        """Drop all grants, waiters, sessions and keys, and any snapshot that is reading them."""
+        """Drop all grants, waiters, sessions, outcomes and keys, and any snapshot that is reading them."""
         self.ledger = Ledger()
         self.grants = Grants(self.ledger)
         self.queues = Queues(self.ledger)
         self.sessions = Sessions(self.ledger)
+        self.keyed = KeyedOutcomes(self.ledger)
         self.forcings = Forcings()
         self.keys = KeySpace()
         self.index = NameIndex(self.grants)
@@ -147,4 +149,5 @@ class State:
     @property
     def needs_clock(self) -> bool:
         """Return whether the log must carry the lease clock forward even while idle (L7)."""
-        return self.grants.logged_count > 0 or self.stamp_us < self.refuse_until_us
+        is_recovering = self.stamp_us < self.refuse_until_us
+        return self.grants.logged_count > 0 or is_recovering or bool(self.keyed.pages)

@@ -40,6 +40,8 @@ SPILL_FROM = 16
 """Transitions that are spilled together. An ended grant is a dozen objects, whose memory the next
 commands reuse while it is in the CPU cache, unless they are all kept until the entry's end."""
 
+_FORGOTTEN_PER_NAME = 8
+"""Forgetting so many keyed outcomes takes as long as granting one name."""
 _ARRAY_MAX = Meta(max_length=1 << 24)
 
 
@@ -117,6 +119,8 @@ class LockTable(State):
                     spill(wall_us, transitions[:-1])
                     del transitions[:-1]
             applied.compact.append(_compact(answers, token_before, self.token))
+        if self.keyed.pages:
+            applied.names += self.keyed.forget_overdue(stamp_us) // _FORGOTTEN_PER_NAME
         if self.grants.new_names:
             self.index.bound()
         if self.version < OWNERS_SINCE:
@@ -183,7 +187,7 @@ class LockTable(State):
         """End the use of this table. Return its large containers, to be freed a slice at a time."""
         queues, sessions = self.queues.by_resource, self.sessions
         parts: list[Any] = [*sessions.by_nonce.buckets, queues, *queues.values(), *sessions.buckets]
-        parts += [*self.grants.buckets, *self.index.parts()]
+        parts += [*self.grants.buckets, *self.index.parts(), *self.keyed.parts()]
         claimed = self.grants.claimed
         parts += [claimed.pages, *claimed.buckets.values(), *self.queues.names_by_bucket.values()]
         parts += [claimed.page_numbers, self.grants.key_leases, self.keys.by_key]

@@ -20,7 +20,7 @@ from raftlock_wire.watching import Reset, WatchEnd
 OPERATIONS = {
     int(op): op.name.lower()
     for op in Op
-    if op > Op.HELLO and not Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS
+    if op not in (Op.HELLO, Op.ACQUIRE_KEYED) and not Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS
 }
 STATUSES = tuple(status.name.lower() for status in Status)
 EVENTS = {int(event): event.name.lower() for event in Event}
@@ -43,6 +43,7 @@ SAMPLES_MAX = 1_024
 
 _WIDTH = len(STATUSES)
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
+_ACQUIRE_KEYED = int(Op.ACQUIRE_KEYED)
 
 
 class Counters:
@@ -91,7 +92,8 @@ class Counters:
         """Count the responses to these requests."""
         operations = self.operations
         for request, answer in zip(requests, answers, strict=True):
-            operations[request.code * _WIDTH + answer.status] += 1
+            code = _ACQUIRE if request.code == _ACQUIRE_KEYED else request.code
+            operations[code * _WIDTH + answer.status] += 1
 
     def refused(self, answers: Sequence[Answer]) -> None:
         """Count the requests that admission refused, by reason."""

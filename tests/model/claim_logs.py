@@ -74,8 +74,11 @@ class Author:
     def state(self):
         return self.model.state
 
+    def times(self, index):
+        return index * 1_000, index * 2_000 + index // 8 * 2_000_000
+
     def entry(self, index, *fixed):
-        rng, times = self.rng, (index * 1_000, index * 2_000 + index // 8 * 2_000_000)
+        rng, times = self.rng, self.times(index)
         self.model.begin_entry(index, *times)
         if fixed:
             return (index, *times, [("", "", *[self.logged(one, "", "") for one in fixed])])

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftlock.locks import VERSIONS, LockTable, open_sweeps
+from raftlock.locks.versions import KEYED_SINCE
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.requests import from_fields
 from tests.model.logs import FIRST_TOKEN, NAMES
@@ -87,6 +88,13 @@ class Tables(RuleBasedStateMachine):
     def queue_up(self, session: int, slot: int, name: str, ttl: int) -> None:
         """Acquire under a new key and wait, so that queues form."""
         self.acquire(session, slot, self.last_n + 1, name, ttl, 5_000)
+
+    @precondition(lambda self: self.table.version >= KEYED_SINCE)
+    @rule(nonce=st.integers(2, 6), name=names, wait=st.sampled_from([0, 5_000]), caller=callers)
+    def acquire_keyed(self, nonce: int, name: str, wait: int, caller: tuple[str, str]) -> None:
+        """Acquire by a nonce, which may be that of a session."""
+        fields = (bytes([nonce]) * 16, ((name, 1, 1),), "o", 300, wait, None)
+        self._apply(Op.ACQUIRE_KEYED, *fields, caller=caller)
 
     @rule(session=sessions, slot=slots, n=ns)
     def cancel(self, session: int, slot: int, n: int) -> None:

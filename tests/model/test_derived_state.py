@@ -18,7 +18,7 @@ from raftlock.replica.leader.queries import session_answer
 from raftlock.replica.tenants import usage
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import Attach
-from tests.model import claim_logs, test_claim_logs, test_key_logs
+from tests.model import claim_logs, test_claim_logs, test_key_logs, test_keyed_logs
 from tests.model.logs import apply
 from tests.model.test_determinism import load
 from tests.verification.checks.model import ModelChecks, plain
@@ -29,8 +29,12 @@ PRINCIPALS = ("", "bob", "eve")
 
 @contextmanager
 def any_log(seed, length):
-    """Yield a log of claims, or of keys too, in which nonces are used again and principals mix."""
-    logs = test_key_logs if seed % 3 == 2 else test_claim_logs
+    """Yield a log of claims, keys or keyed acquires, in which nonces are used again and principals mix."""
+    logs = (
+        (test_claim_logs, test_claim_logs, test_key_logs)[seed % 3]
+        if seed < 12
+        else test_keyed_logs
+    )
 
     def open_session(author):
         return (Op.OPEN_SESSION, author.rng.choice(NONCES), 10_000)
@@ -69,7 +73,7 @@ def compare_answers(table, model, rng):
     assert counts == (len(state.grants), len(state.waiters), len(state.sessions))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(18))
 def test_a_reloaded_table_answers_like_the_model(seed):
     """A node saves increments while it applies, and restarts from its file and the rest of the log."""
     rng, file, then, increments = random.Random(seed), [], None, 0
@@ -116,10 +120,11 @@ def usage_in(state):
     sessions = Counter(
         one.principal for one in (*state.sessions.values(), *state.keys.leases.values())
     )
+    sessions.update(one.acquire.principal for one in state.keyed.values())
     return [(locks[name], waiters[name], sessions[name]) for name in PRINCIPALS]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(18))
 def test_recounted_usage_follows_the_model(seed):
     """Counts begin at any entry, also on a reloaded table, and go on in slices between commands."""
     rng, meters, compared = random.Random(seed), Meters(), 0
@@ -161,6 +166,10 @@ class Meters(list):
     def session(self, *change):
         for one in self:
             one.session(*change)
+
+    def keyed(self, *change):
+        for one in self:
+            one.keyed(*change)
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -166,6 +166,13 @@ class StillGranted(Granted, kw_only=True):
     """OK or OFFERED: a repeated acquire's grant is still current."""
 
 
+class KeyedGranted(StillGranted, kw_only=True):
+    """The same for ACQUIRE_KEYED. Only a renewal tells the gateway how long the lease lasts."""
+
+    repeated: bool = False
+    """False if the answer for a new grant was read as this."""
+
+
 class GrantOver(Answer, kw_only=True):
     """A repeated acquire's grant is ENDING, or NOT_HELD; the token is then the current one."""
 
@@ -178,6 +185,12 @@ class Queued(Answer, kw_only=True):
     final: bool = False
     count: int
     place: int
+
+
+class KeyedQueued(Queued, kw_only=True):
+    """The same for ACQUIRE_KEYED, which waits as (session, 0, 1)."""
+
+    session: int
 
 
 class Held(Answer, kw_only=True):

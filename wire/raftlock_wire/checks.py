@@ -279,17 +279,23 @@ FIELDS: dict[int, dict[str, Rule]] = {
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 
+GATEWAY_FIELDS: dict[int, dict[str, Rule]] = {
+    **FIELDS,
+    Op.ACQUIRE_KEYED: {"nonce": _nonce, "claims": _claims, **_TERMS, "ttl_ms": _ttl},
+}
+"""The same for a gateway."""
+
 OPTIONAL_REASON = frozenset({Op.ADD_MEMBER, Op.PROMOTE_MEMBER, Op.REMOVE_MEMBER})
 """The requests that may end in one more field, a reason for the audit."""
 
 
-def check_request(request: Any) -> None:
-    """Raise BadField unless `request` is a well-formed client request of a known code."""
+def check_request(request: Any, known: dict[int, dict[str, Rule]] = FIELDS) -> None:
+    """Raise BadField unless `request` is a well-formed request with a `known` code."""
     if type(request) is not tuple or len(request) < 2:
         raise BadField("request", "not an array of at least a code and a request id")
     code, request_id, *values = request
     _number("request_id", request_id, None)
-    fields = FIELDS.get(code) if type(code) is int else None
+    fields = known.get(code) if type(code) is int else None
     if fields is None:
         raise BadField("code", f"{_show(code)} is not a known request")
     if len(values) != len(fields):

@@ -40,6 +40,8 @@ AUTH_SIZE_MAX = 8_192
 NONCE_SIZE = 16
 TTL_MS_MIN = 100
 TTL_MS_MAX = 24 * 3_600_000
+KEYED_TTL_MS = 60_000
+"""How long an idempotency key is remembered after its last request."""
 SESSION_TTL_MS_MIN = 1_000
 SESSION_TTL_MS_MAX = 300_000
 SESSION_TTL_MS_DEFAULT = 10_000

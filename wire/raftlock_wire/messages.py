@@ -65,6 +65,8 @@ class Op(IntEnum):
     """Give the number of a lost shard to a new cluster."""
     CONFIRM_SHARD = 61
     """Tell a shard whose nodes have all restarted that it has not been replaced (S4)."""
+    ACQUIRE_KEYED = 62
+    """An acquire that its idempotency key identifies. Only a gateway sends it."""
     NODE_DETAILS = 64
     """What the web page shows of the node that is asked, beyond its status."""
 

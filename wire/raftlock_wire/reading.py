@@ -200,6 +200,9 @@ ANSWERS: dict[int, dict[int, Reader]] = {
     Op.KEEP_ALIVE: _ok(answers.SessionAlive),
     Op.ACQUIRE: _ACQUIRE,
     Op.ACQUIRE_CLAIMS: _ACQUIRE | {Status.HELD: record(answers.ClaimHeld)},
+    Op.ACQUIRE_KEYED: _ACQUIRE
+    | _ok(answers.KeyedGranted, Status.OFFERED)
+    | {Status.QUEUED: record(answers.KeyedQueued), Status.HELD: record(answers.ClaimHeld)},
     Op.CANCEL: {Status.CANCELLED: record(answers.Cancelled)},
     Op.RENEW: {Status.OK: listing(answers.Renewed, "items", _lease, count_min=1)},
     Op.CHANGE_TTL: _ok(answers.LeaseTerms, Status.HELD),

@@ -16,7 +16,7 @@ from msgspec.msgpack import Decoder, encode
 from msgspec.structs import astuple
 
 from raftlock_wire import limits
-from raftlock_wire.checks import check_request
+from raftlock_wire.checks import GATEWAY_FIELDS, check_request
 from raftlock_wire.codec import array_count
 from raftlock_wire.errors import BadField
 from raftlock_wire.keys import Delete, Int64, Key, KeyOperation, Put, depth_of, parts_of
@@ -151,13 +151,8 @@ class AcquireClaims(Request, tag=int(Op.ACQUIRE_CLAIMS)):
         return (self.code, self.id, self.session, self.slot, self.n, claims, *terms)
 
     def check(self) -> None:
-        names = {
-            claim.resource
-            for claim in self.claims
-            if len(claim.resource) <= _SHORT_RESOURCE and claim.weight <= (claim.limit or 1)
-        }
         if (
-            len(names) < len(self.claims)
+            not _surely_valid(self.claims)
             or len(self.owner) > _SHORT_OWNER
             or 0 < self.ttl_ms < limits.TTL_MS_MIN
             or self.metadata
@@ -166,7 +161,51 @@ class AcquireClaims(Request, tag=int(Op.ACQUIRE_CLAIMS)):
             check_request(self.fields())
 
 
-type AnyAcquire = Acquire | AcquireClaims
+class AcquireKeyed(Request, tag=int(Op.ACQUIRE_KEYED)):
+    """An acquire that belongs to no session. Its retries have the same nonce."""
+
+    id: Number
+    nonce: Annotated[bytes, Meta(min_length=limits.NONCE_SIZE, max_length=limits.NONCE_SIZE)]
+    """A hash of the caller's principal and idempotency key."""
+    claims: Annotated[tuple[Claim, ...], Meta(min_length=1, max_length=limits.CLAIMS_MAX)]
+    owner: Name
+    ttl_ms: Annotated[int, Meta(ge=limits.TTL_MS_MIN, le=limits.TTL_MS_MAX)]
+    wait_ms: WaitMs
+    metadata: Metadata | None
+
+    # What its grant shows. If it waits, it gets a session, and keeps this slot and n.
+    session: ClassVar[int] = 0
+    slot: ClassVar[int] = 0
+    n: ClassVar[int] = 1
+
+    @property
+    def resource(self) -> str:
+        """Return the first name."""
+        return self.claims[0].resource
+
+    def fields(self) -> tuple[Any, ...]:
+        terms = (self.owner, self.ttl_ms, self.wait_ms, self.metadata)
+        return (self.code, self.id, self.nonce, tuple(map(astuple, self.claims)), *terms)
+
+    def check(self) -> None:
+        if (
+            not _surely_valid(self.claims)
+            or len(self.owner) > _SHORT_OWNER
+            or (self.metadata and len(encode(self.metadata)) > limits.METADATA_SIZE_MAX)
+        ):
+            check_request(self.fields(), GATEWAY_FIELDS)
+
+
+def _surely_valid(claims: tuple[Claim, ...]) -> bool:
+    names = {
+        claim.resource
+        for claim in claims
+        if len(claim.resource) <= _SHORT_RESOURCE and claim.weight <= (claim.limit or 1)
+    }
+    return len(names) == len(claims)
+
+
+type AnyAcquire = Acquire | AcquireClaims | AcquireKeyed
 
 
 class Cancel(Request, tag=int(Op.CANCEL)):
@@ -662,6 +701,8 @@ def from_fields(fields: Sequence[Any]) -> Request:
     request = TYPES[code](*values)
     if isinstance(request, AcquireClaims):
         request.claims = tuple([Claim(*claim) for claim in values[4]])
+    elif isinstance(request, AcquireKeyed):
+        request.claims = tuple([Claim(*claim) for claim in values[2]])
     elif isinstance(request, WriteKeys | ReadKeys):
         request.operation = convert(values[1], KeyOperation)
     elif isinstance(request, EndDeadlock):

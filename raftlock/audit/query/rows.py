@@ -37,7 +37,7 @@ _TIMERS = (
     r.EndDeadlock,
 )
 """Commands that are shown by their effects alone. One that had none is normally not shown."""
-_ACQUIRES = (r.Acquire, r.AcquireClaims)
+_ACQUIRES = (r.Acquire, r.AcquireClaims, r.AcquireKeyed)
 _ONE_ROW = frozenset({r.Acquire, r.Release})
 """The common commands. Without effects, each has one row, about the resource that it names."""
 
@@ -48,6 +48,7 @@ _REASONS: dict[type[r.Request], str] = {
     r.SweepResource: "its session ended",
     r.Acquire: "its session ended",
     r.AcquireClaims: "its session ended",
+    r.AcquireKeyed: "its session ended",
     r.WaitTimeout: "its wait was over",
     r.EndDeadlock: "it was in a deadlock",
     r.Cancel: "it was cancelled",
@@ -55,7 +56,12 @@ _REASONS: dict[type[r.Request], str] = {
 }
 """Why a command ended a grant, a wait or a session."""
 
-_SHOWN_AS = {Op.LOGGED_RENEW: Op.RENEW, Op.ACQUIRE_CLAIMS: Op.ACQUIRE, Op.SHARD_GENESIS: Op.GENESIS}
+_SHOWN_AS = {
+    Op.LOGGED_RENEW: Op.RENEW,
+    Op.ACQUIRE_CLAIMS: Op.ACQUIRE,
+    Op.ACQUIRE_KEYED: Op.ACQUIRE,
+    Op.SHARD_GENESIS: Op.GENESIS,
+}
 _NAMES = {int(op): _SHOWN_AS.get(op, op).name.lower() for op in Op}
 _STATUSES = {int(status): status.name for status in Status}
 _SHOWN = {
@@ -202,7 +208,7 @@ class _Batch:
         if request.metadata:
             row["metadata"] = request.metadata
         if status == _OK:
-            _, _, _, _, token, rev = answer
+            token, rev = answer[4:6]
             row["token"] = token
             # A retry gets the outcome of the first attempt, not a second grant (R2).
             if rev != self._index or token in self._current:
@@ -213,7 +219,7 @@ class _Batch:
         row["principal"] = self._principal
         row["address"] = self._address
         rows = [row]
-        if type(request) is r.AcquireClaims:
+        if type(request) is not r.Acquire:
             rows = _for_each_name(row, [(c.resource, c.weight, c.limit) for c in request.claims])
         # An acquire first clears away dead holders and its slot's earlier wait.
         return self._effect_rows(request, effects) + rows if effects else rows
@@ -403,8 +409,8 @@ def _not_granted(status: int, fields: _Fields) -> Row:
             blocker = {"resource": resource[0]} if resource else {}
             return {"held_by": owner, **_held_by_token(token), **blocker}
         case Status.QUEUED:
-            _, place = fields
-            return {"place": place}
+            _, place, *session = fields
+            return {"place": place, "session": session[0]} if session else {"place": place}
         case Status.OFFERED | Status.ENDING:
             _, token, *_ = fields
             return {"token": token}

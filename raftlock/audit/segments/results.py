@@ -12,7 +12,7 @@ from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.keys import KeysResult, TxnResult
 from raftlock_wire.own import pack_own
-from raftlock_wire.requests import Acquire
+from raftlock_wire.requests import Release
 from raftlock_wire.status import Status
 
 type Compact = tuple[int, int]
@@ -78,8 +78,8 @@ def _is_compact(given: Any) -> bool:
 def _expand(compact: Compact, group: Sequence[Any], index: int) -> list[tuple[Any, ...]]:
     token, count = compact
     return [
-        (request.id, _OK, True, count, token := token + 1, index)
-        if type(request) is Acquire
-        else (request.id, _OK, True)
+        (request.id, _OK, True)
+        if type(request) is Release
+        else (request.id, _OK, True, count, token := token + 1, index)
         for request in group[2:]
     ]

@@ -96,22 +96,34 @@ def acquire(state: State, request: AnyAcquire, context: Context) -> Answer:
         kind = Granted if type(request) is Acquire else ClaimsGranted
         return kind(id=request.id, count=session.event_count, token=grant.token, rev=grant.rev)
     if request.wait_ms:
-        return _enqueue(state, request, session, context)
+        return enqueue(state, request, session, context)
     return _refuse(state, request, session)
 
 
 def _refuse(state: State, request: AnyAcquire, session: Session) -> Answer:
-    claim = next((claim for claim in request.claims if _is_blocked(state, claim)), None)
-    if claim is None:
-        # Only holders that reads show as gone may be in the way, and that is no refusal (P4).
-        return Overloaded(id=request.id, retry_after_ms=SWEEP_RETRY_MS, reason="sweep")
-    holder = state.lookup(claim.resource)
-    detail = (holder.owner, holder.token, holder.granted_wall_us) if holder else ("", 0, 0)
+    if (found := blocker(state, request)) is None:
+        return await_sweep(request)
+    resource, detail = found
     content = _content(request)
-    named = (claim.resource,) if type(content) is ClaimContent else ()
+    named = (resource,) if type(content) is ClaimContent else ()
     return _record(
         state, request, session, outcome(request.n, Status.HELD, content, detail + named)
     )
+
+
+def blocker(state: State, request: AnyAcquire) -> tuple[str, tuple[str, int, int]] | None:
+    """Return the first name that is known to be taken, and its holder's (owner, token, wall time)."""
+    claim = next((claim for claim in request.claims if _is_blocked(state, claim)), None)
+    if claim is None:
+        return None
+    holder = state.lookup(claim.resource)
+    detail = (holder.owner, holder.token, holder.granted_wall_us) if holder else ("", 0, 0)
+    return claim.resource, detail
+
+
+def await_sweep(request: AnyAcquire) -> Overloaded:
+    """Return the answer if only holders that reads show as gone may be in the way. It is no refusal (P4)."""
+    return Overloaded(id=request.id, retry_after_ms=SWEEP_RETRY_MS, reason="sweep")
 
 
 def _is_blocked(state: State, claim: Claim) -> bool:
@@ -134,6 +146,11 @@ def _over_limit(state: State, request: AnyAcquire, session: Session) -> Answer |
     if request.slot >= state.settings.slots_max or request.slot >= session.slots_max:
         limit = min(state.settings.slots_max, session.slots_max)
         return QuotaExceeded(id=request.id, final=False, quota="slots", limit=limit)
+    return table_refusal(state, request)
+
+
+def table_refusal(state: State, request: AnyAcquire) -> Answer | None:
+    """Return the answer to a new acquire, if the table takes none at present."""
     if state.stamp_us < state.refuse_until_us:
         # Clients may still rely on grants from before the recovery (T2).
         retry_after_ms = (state.refuse_until_us - state.stamp_us) // 1_000 + 1
@@ -143,9 +160,10 @@ def _over_limit(state: State, request: AnyAcquire, session: Session) -> Answer |
     return None
 
 
-def _enqueue(state: State, request: AnyAcquire, session: Session, context: Context) -> Answer:
+def enqueue(state: State, request: AnyAcquire, session: Session, context: Context) -> Answer:
+    """Queue an acquire that cannot be granted, unless one of its queues is full."""
     limit = state.settings.waiters_per_resource_max
-    if _longest_queue(state, request) >= limit:
+    if longest_queue(state, request) >= limit:
         refused = outcome(request.n, Status.QUOTA_EXCEEDED, _content(request), ("waiters", limit))
         return _record(state, request, session, refused)
     waiter = Waiter(
@@ -173,7 +191,8 @@ def _enqueue(state: State, request: AnyAcquire, session: Session, context: Conte
     return _record(state, request, session, outcome(request.n, Status.QUEUED, waiter))
 
 
-def _longest_queue(state: State, request: AnyAcquire) -> int:
+def longest_queue(state: State, request: AnyAcquire) -> int:
+    """Return the most waiters that one of an acquire's names has."""
     return max([state.queues.length(claim.resource) for claim in request.claims])
 
 
@@ -196,9 +215,9 @@ def _answer(state: State, request: AnyAcquire, session: Session, recorded: Outco
     """Return what a recorded outcome means now. A grant may have ended since."""
     count, status = session.event_count, recorded.status
     if status is Status.QUEUED:
-        return Queued(id=request.id, count=count, place=_longest_queue(state, request))
+        return Queued(id=request.id, count=count, place=longest_queue(state, request))
     if status is Status.HELD:
-        return _held(request, count, *recorded.detail)
+        return held(request, count, *recorded.detail)
     if status is Status.DEADLOCK:
         return Deadlocked(id=request.id, count=count, cycle=[Wait(*one) for one in recorded.detail])
     if status is Status.QUOTA_EXCEEDED:
@@ -206,8 +225,15 @@ def _answer(state: State, request: AnyAcquire, session: Session, recorded: Outco
         return QuotaExceeded(id=request.id, quota=quota, limit=limit)
     if not isinstance(recorded.of, Grant):
         return WaitOver(id=request.id, status=int(status), count=count)
-    current = state.lookup(request.resource, recorded.of.token)
-    if current is None or current.token != recorded.of.token:
+    return repeat_grant(state, request, count, status, recorded.of.token)
+
+
+def repeat_grant(
+    state: State, request: AnyAcquire, count: int, status: Status, token: int
+) -> Answer:
+    """Return the answer to a repeated acquire that got this token."""
+    current = state.lookup(request.resource, token)
+    if current is None or current.token != token:
         token = current.token if current else 0
         return GrantOver(id=request.id, status=int(Status.NOT_HELD), count=count, token=token)
     if current.detached:
@@ -217,9 +243,10 @@ def _answer(state: State, request: AnyAcquire, session: Session, recorded: Outco
     )
 
 
-def _held(
+def held(
     request: AnyAcquire, count: int, owner: str, token: int, since_us: int, resource: str = ""
 ) -> Held:
+    """Return the refusal of an acquire. An empty `resource` is its first name."""
     if type(request) is Acquire:
         return Held(id=request.id, count=count, owner=owner, token=token, since_wall_us=since_us)
     return ClaimHeld(

@@ -4,22 +4,35 @@ from raftlock.locks.commands.acquire import TABLE_SIZE
 from raftlock.locks.context import Applied, Context
 from raftlock.locks.state import State
 from raftlock.locks.store.session import Session
-from raftlock_wire.answers import Answer, Forbidden, QuotaExceeded, SessionExpired, SessionOpened
+from raftlock_wire.answers import (
+    Answer,
+    Forbidden,
+    Overloaded,
+    QuotaExceeded,
+    SessionExpired,
+    SessionOpened,
+)
 from raftlock_wire.effects import Effect
 from raftlock_wire.requests import CloseSession, ExpireSession, OpenSession
+
+KEYED_RETRY_MS = 50
 
 
 def open_session(state: State, request: OpenSession, context: Context) -> Answer:
     """Open a session. A retry has the same nonce, and gets the same session."""
     session = state.sessions.get(state.sessions.by_nonce.get(request.nonce, 0))
     if session is None:
+        if request.nonce in state.keyed.by_nonce:
+            # A gateway chose a session for this key before ACQUIRE_KEYED was in force, and a retry
+            # has overtaken it. In a session the key would be acquired a second time.
+            return Overloaded(id=request.id, retry_after_ms=KEYED_RETRY_MS, reason="version")
         if state.session_count >= state.settings.sessions_max:
             return QuotaExceeded(id=request.id, quota="sessions", limit=state.settings.sessions_max)
         if state.is_full:
             return QuotaExceeded(
                 id=request.id, final=False, quota=TABLE_SIZE, limit=state.size_limit
             )
-        session = _create(state, request, context)
+        session = create(state, request.nonce, request.ttl_ms, context)
     elif session.principal != context.principal:
         return Forbidden(id=request.id, why="the session is another principal's")
     return SessionOpened(
@@ -27,12 +40,13 @@ def open_session(state: State, request: OpenSession, context: Context) -> Answer
     )
 
 
-def _create(state: State, request: OpenSession, context: Context) -> Session:
+def create(state: State, nonce: bytes, ttl_ms: int, context: Context) -> Session:
+    """Add a session of the sender."""
     state.session_counter += 1
     session = Session(
         session_id=state.session_counter,
-        nonce=request.nonce,
-        ttl_ms=request.ttl_ms,
+        nonce=nonce,
+        ttl_ms=ttl_ms,
         rev=state.applied_index,
         principal=context.principal,
         address=context.address,

@@ -38,6 +38,7 @@ from raftlock_wire.own import pack_own
 
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
 CLAIMED, FORCINGS, KEY_SPACE, KEY_LEASES, KEYS, KEY_EVENTS, PLACEMENT = range(10, 17)
+KEYED_FIRST, KEYED_PAGE = 17, 18
 FORMATS = 1, 2, 3, 4, 5, 6
 """1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size.
 4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk. 5 adds the key space,
@@ -97,6 +98,17 @@ def forcings(state: State) -> list[bytes]:
 def placement(state: State) -> list[bytes]:
     """Return the chunk of the cluster's place in its set, if it is a shard."""
     return [] if state.placement is None else [pack_own((PLACEMENT, state.placement))]
+
+
+def keyed(state: State, since: int = 0) -> Iterator[bytes]:
+    """Return the chunks of the keyed outcomes from a page on, as they are now, whenever they are taken."""
+    if not (state.keyed.first or state.keyed.pages):
+        return iter(())
+    pages = (
+        pack_own((KEYED_PAGE, page.number, page.opened_us, [*page.stored], [*page.stored.values()]))
+        for page in state.keyed.copy_pages(since)
+    )
+    return chain([pack_own((KEYED_FIRST, state.keyed.first))], pages)
 
 
 def key_space(state: State) -> Iterator[bytes]:
@@ -192,6 +204,7 @@ def canonical(state: State) -> Iterator[bytes]:
     yield from forcings(state)
     yield from placement(state)
     yield from key_space(state)
+    yield from keyed(state)
     yield order(state)
 
 

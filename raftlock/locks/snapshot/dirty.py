@@ -5,7 +5,7 @@ This is not part of the replicated state. It may name more than has changed, but
 
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import batched
+from itertools import batched, takewhile
 from typing import NamedTuple
 
 import lz4.block
@@ -42,9 +42,11 @@ class FullSnapshot(NamedTuple):
 class Changes:
     """An observer that notes which resources and sessions change."""
 
-    def __init__(self, index: int) -> None:
+    def __init__(self, index: int, keyed_from: int) -> None:
         self.index = index
         """Of the snapshot that the changes are relative to."""
+        self.keyed_from = keyed_from
+        """The first page of keyed outcomes that may have got keys since."""
         self.base = FullSnapshot(0, 0)
         """The snapshot that its file begins with."""
         self.sessions: defaultdict[int, dict[int, None]] = defaultdict(dict)
@@ -106,7 +108,7 @@ def start_tracking(state: State) -> Changes | None:
     stop_tracking(state)
     if state.version < INCREMENTS_SINCE or item_count(state) < LARGE_FROM:
         return None
-    changes = Changes(state.applied_index)
+    changes = Changes(state.applied_index, state.keyed.open_from)
     state.ledger.observers.append(changes)
     return changes
 
@@ -121,14 +123,15 @@ def increment_pays(state: State, file_size: int) -> bool:
     share = INCREMENTS_PERCENT / 100
     pages = state.grants.claimed.pages
     rewritten = sum([len(pages.get(number, ())) for number in changes.claimed_pages])
-    return changes.count + rewritten + _key_records(
-        state
-    ) <= count * share and file_size <= full_size * (1 + share)
+    keyed = takewhile(lambda page: page.number >= changes.keyed_from, reversed(state.keyed.pages))
+    rewritten += sum([len(page.stored) for page in keyed]) + _key_records(state)
+    return changes.count + rewritten <= count * share and file_size <= full_size * (1 + share)
 
 
 def item_count(state: State) -> int:
-    """Return how many locks, waiters, sessions and records of the key space there are."""
-    return state.lock_count + state.waiter_count + state.session_count + _key_records(state)
+    """Return how many locks, waiters, sessions, keyed outcomes and records of the key space there are."""
+    others = len(state.keyed.by_nonce) + _key_records(state)
+    return state.lock_count + state.waiter_count + state.session_count + others
 
 
 def _key_records(state: State) -> int:

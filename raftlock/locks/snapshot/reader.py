@@ -13,6 +13,7 @@ from raftlock.locks.snapshot.dirty import FullSnapshot, item_count, start_tracki
 from raftlock.locks.state import State
 from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import grant_size, number_of
+from raftlock.locks.store.keyed import page_size
 from raftlock.locks.store.queues import waiter_size
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import SESSION_BUCKETS, outcome
@@ -26,6 +27,7 @@ from raftlock_wire.keys import KeyEvent, KeyValue
 from raftlock_wire.status import Status
 
 _ARRAY_MAX = 1 << 24
+_KeyedPage = tuple[int, int, list[bytes], list[bytes]]
 _MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 
 
@@ -104,6 +106,11 @@ class SnapshotLoader[Table: State]:
                 )
             case chunks.KEY_LEASES | chunks.KEYS | chunks.KEY_EVENTS:
                 self._take_key_records(kind, *fields)
+            case chunks.KEYED_FIRST:
+                table.keyed.load_first(*convert(fields, tuple[int]))
+            case chunks.KEYED_PAGE:
+                number, opened_us, nonces, stored = convert(fields, _KeyedPage)
+                table.keyed.load_page(number, opened_us, zip(nonces, stored, strict=True))
             case chunks.SESSION:
                 self._take_session(_session(fields))
             case chunks.NO_SESSION:
@@ -185,6 +192,7 @@ def measure(state: State) -> int:
     """Return the table's size, counted from its records. Older snapshots do not state it."""
     size = sum(session.size for session in state.sessions) + sum(map(grant_size, state.grants))
     size += state.keys.size + sum(map(grant_size, state.grants.key_leases.values()))
+    size += sum(map(page_size, state.keyed.pages))
     waiting = (session.slots[slot].of for session in state.sessions for slot in session.waiting)
     return size + sum(waiter_size(one) for one in waiting if isinstance(one, Waiter))
 

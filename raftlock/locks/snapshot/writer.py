@@ -32,13 +32,14 @@ _BUCKET_WORK = 4
 _LOOKUPS_PER_UNIT = 4
 _CLAIMED_PER_UNIT = 4
 _KEY_BYTES_PER_UNIT = 200
+_KEYED_PAGE_WORK = 10
 _FREED_PER_UNIT = 32
 
 
 class SnapshotStream:
     """The state at the index where the stream was made, whatever changes meanwhile."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, keyed_from: int = 0) -> None:
         # The stores, not the state: a recovery replaces them.
         self._observers = state.ledger.observers
         self._grants, self._sessions = state.grants, state.sessions.buckets
@@ -49,6 +50,7 @@ class SnapshotStream:
         self._forcings = chunks.forcings(state)
         self._placement = chunks.placement(state)
         self._key_space = chunks.key_space(state)
+        self._keyed = chunks.keyed(state, keyed_from)
         self._old_grants: list[dict[str, Stored | None]] = [{} for _ in state.grants.buckets]
         """By bucket: what the resources that have changed had at the index."""
         self._old_queues: dict[int, dict[str, WaitQueue]] = {}
@@ -133,6 +135,9 @@ class SnapshotStream:
         yield from self._placement
         for chunk in self._key_space:
             self._work += len(chunk) // _KEY_BYTES_PER_UNIT
+            yield chunk
+        for chunk in self._keyed:
+            self._work += _KEYED_PAGE_WORK
             yield chunk
         yield self._order
         yield pack_own((chunks.END,))
@@ -224,7 +229,7 @@ class IncrementStream(SnapshotStream):
 
     def __init__(self, state: State, changes: Changes) -> None:
         self._changes = changes
-        super().__init__(state)
+        super().__init__(state, changes.keyed_from)
 
     def _pages_to_write(self, state: State) -> dict[int, dict[int, ClaimGrant]]:
         pages = state.grants.claimed.pages

@@ -1,5 +1,6 @@
 """What the stores of grants, queues and sessions share: the table's size, and its observers."""
 
+from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Protocol
 
@@ -45,6 +46,9 @@ class Meter(Protocol):
 
     def session(self, session: Session, change: int, /) -> None:
         """A session is opened or has ended."""
+
+    def keyed(self, page: int, stored: Iterable[bytes], change: int, /) -> None:
+        """Outcomes of keyed acquires are put on a page, or leave it."""
 
 
 class Ledger:

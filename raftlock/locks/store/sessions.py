@@ -52,7 +52,8 @@ class Sessions:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self.buckets: list[dict[int, Session]] = [{} for _ in range(SESSION_BUCKETS)]
-        self.by_nonce = Nonces()
+        self.by_nonce: Nonces[int] = Nonces()
+        """The ids of the sessions that have not ended."""
         self.ending: dict[int, None] = {}
         """Ended sessions that still have locks or waiters, oldest first."""
         self.end_count = 0

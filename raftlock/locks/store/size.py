@@ -19,6 +19,8 @@ CLAIM_SIZE = 700
 REMEMBERED_SIZE = 150
 """A claim that only a slot remembers, a grant that a waiter names, or a step of a cycle."""
 SESSION_SIZE = 1_200
+KEYED_SIZE = 200
+"""The outcome of a keyed acquire, beside the bytes of its stored form."""
 PAIR_SIZE = 120
 """The two string objects and the dict entry of one pair of metadata."""
 TEXT_INCLUDED = 96

@@ -12,6 +12,7 @@ from raftlock_wire.keys import NO_END, Delete, Put, parts_of
 from raftlock_wire.messages import ListBy
 from raftlock_wire.requests import (
     AcquireClaims,
+    AcquireKeyed,
     AuditRead,
     CompactKeys,
     List,
@@ -143,7 +144,7 @@ def names_only(request: Any, prefixes: tuple[str, ...]) -> bool:
     """Return whether every lock that a request names has one of these prefixes."""
     if type(request) is Renew:
         return all(resource.startswith(prefixes) for resource, _ in request.leases)
-    if type(request) is AcquireClaims:
+    if type(request) is AcquireClaims or type(request) is AcquireKeyed:
         return all(claim.resource.startswith(prefixes) for claim in request.claims)
     if type(request) is NodeDetails:
         return all(resource.startswith(prefixes) for resource in request.resources)

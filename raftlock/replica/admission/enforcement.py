@@ -29,6 +29,7 @@ COUNT_EVERY_US = 10_000
 REVIEW_EVERY_US = 100_000
 OVER_QUOTA_WORK = 8
 """What a refusal costs a turn in addition, so that a flood of them uses up its sender's share."""
+_ACQUIRES = (r.Acquire, r.AcquireClaims, r.AcquireKeyed)
 
 
 class Enforcement:
@@ -189,10 +190,12 @@ def _demand_of(requests: Sequence[r.Request], allowance: Allowance, table: LockT
     demand, limits_waiters = Demand(requests), allowance.quota.waiters is not None
     acquires = further_names = longest_ms = 0
     for request in requests:
-        if type(request) is r.Acquire or type(request) is r.AcquireClaims:
+        if isinstance(request, _ACQUIRES):
             acquires += 1
-            if type(request) is r.AcquireClaims:
+            if type(request) is not r.Acquire:
                 further_names += len(request.claims) - 1
+                if type(request) is r.AcquireKeyed:
+                    demand.sessions += request.nonce not in table.sessions.by_nonce
             ttl_ms = request.ttl_ms or _session_ttl_ms(table, request.session)
             if request.wait_ms and limits_waiters:
                 allowance.claim(demand, request.claims, table)
@@ -246,4 +249,7 @@ def _is_decided(table: LockTable, request: r.Request) -> bool:
             return True
         last = session.slots.get(request.slot)
         return last is not None and request.n <= last.n
+    if type(request) is r.AcquireKeyed:
+        session = table.session(table.sessions.by_nonce.get(request.nonce, 0))
+        return request.slot in session.slots if session else request.nonce in table.keyed.by_nonce
     return type(request) is r.OpenSession and request.nonce in table.sessions.by_nonce

@@ -12,10 +12,10 @@ from msgspec.msgpack import Decoder, encode
 
 from raftlock.locks.operations import OPERATIONS, Route
 from raftlock_wire import limits
-from raftlock_wire.checks import check_request
+from raftlock_wire.checks import FIELDS, GATEWAY_FIELDS, check_request
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadField, BadFrame
-from raftlock_wire.requests import KeyRequest, Renew, Request, from_fields
+from raftlock_wire.requests import AcquireKeyed, KeyRequest, Renew, Request, from_fields
 
 
 class Malformed(NamedTuple):
@@ -38,7 +38,7 @@ def _decoder(kinds: Sequence[type[Request]]) -> Callable[[bytes], Any]:
 
 
 _SENT = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
-_decode = _decoder([kind for kind in _SENT if not issubclass(kind, KeyRequest)])
+_decode = _decoder([kind for kind in _SENT if not issubclass(kind, KeyRequest | AcquireKeyed)])
 _decode_with_keys = _decoder(_SENT)
 
 
@@ -48,7 +48,7 @@ def decode_frame(
     """Return the messages of a frame. Raise BadFrame unless it is an array of them.
 
     `known` holds encoded arrays of leases that were validated before. A renew that repeats one is
-    not decoded. Without `keys`, the codes of key requests are unknown ones.
+    not decoded. Without `keys`, the codes that only gateways send are unknown ones.
     """
     messages: Sequence[Message]
     try:
@@ -61,22 +61,22 @@ def decode_frame(
                     has_map = True
         # msgspec accepts a map that has a key twice. Such a frame cannot encode to the same bytes.
         if has_map and encode(requests) != payload:
-            messages = _decode_strictly(payload)
+            messages = _decode_strictly(payload, keys)
     except DecodeError, UnicodeDecodeError, RecursionError, BadField:
-        messages = _decode_strictly(payload)
+        messages = _decode_strictly(payload, keys)
     return messages
 
 
-def _decode_strictly(payload: bytes) -> list[Message]:
+def _decode_strictly(payload: bytes, keys: bool) -> list[Message]:
     values = unpack(payload)
     if type(values) is not tuple or not 1 <= len(values) <= limits.FRAME_MESSAGES_MAX:
         raise BadFrame(f"not an array of 1 to {limits.FRAME_MESSAGES_MAX} messages")
-    return [_validated(value) for value in values]
+    return [_validated(value, keys) for value in values]
 
 
-def _validated(value: Any) -> Message:
+def _validated(value: Any, keys: bool) -> Message:
     try:
-        check_request(value)
+        check_request(value, GATEWAY_FIELDS if keys else FIELDS)
     except BadField as error:
         code, request_id, *_ = (*value, 0, 0) if type(value) is tuple else (0, 0)
         return Malformed(_number(code), _number(request_id), error.field, error.problem)

@@ -9,7 +9,15 @@ from raftlock.replica.clients.key_writes import classify_write
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.codec import array_body_offset, array_header, split_array
 from raftlock_wire.limits import LIST_PAGE_MAX, PAGES_PER_CONNECTION_MAX
-from raftlock_wire.requests import AcquireClaims, Describe, List, NodeDetails, Request, WriteKeys
+from raftlock_wire.requests import (
+    AcquireClaims,
+    AcquireKeyed,
+    Describe,
+    List,
+    NodeDetails,
+    Request,
+    WriteKeys,
+)
 
 QUEUE_FULL = "queue"
 DISK_FULL = "disk"
@@ -19,7 +27,7 @@ RETRY_MS = 50
 AUDIT_RETRY_MS = 1_000
 
 _LOG = Route.LOG
-_WEIGHED = (AcquireClaims, WriteKeys)
+_WEIGHED = (AcquireClaims, AcquireKeyed, WriteKeys)
 
 type Refused = list[tuple[Message, Answer]]
 """Requests that a check has refused, each with its answer."""
@@ -110,7 +118,8 @@ def weigh_request(request: Request) -> tuple[Operation, int]:
     """Return the row that applies to a request, and its weight: an acquire's names, a write's size."""
     if type(request) is WriteKeys:
         return classify_write(request)
-    return OPERATIONS[type(request)], len(request.claims) if type(request) is AcquireClaims else 1
+    names = len(request.claims) if isinstance(request, (AcquireClaims, AcquireKeyed)) else 1
+    return OPERATIONS[type(request)], names
 
 
 def page_rows(request: Request) -> int:

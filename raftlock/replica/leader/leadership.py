@@ -40,6 +40,7 @@ from raftlock_wire.answers import (
     Answer,
     DeadlockEvent,
     Forbidden,
+    KeyedQueued,
     NamedValues,
     NoQuorum,
     SessionEndedEvent,
@@ -50,6 +51,7 @@ from raftlock_wire.answers import (
 from raftlock_wire.ids import Index
 from raftlock_wire.own import pack_own
 from raftlock_wire.requests import (
+    AcquireKeyed,
     Attach,
     Check,
     Describe,
@@ -182,6 +184,8 @@ class Leadership:
             self.sheddable += frame.sheddable
             for session_id in frame.sessions:
                 self._touch(table, origin, session_id, receipt_us)
+            if AcquireKeyed in frame.kinds:
+                self._touch_keyed(table, origin, frame, receipt_us)
         else:
             for release in frame.reservations:
                 release()
@@ -211,6 +215,21 @@ class Leadership:
         if session is not None and not session.ended:
             self.routes.lead(session_id, origin)
             self.leases.keep_alive(session_id, session.ttl_ms, receipt_us)
+
+    def _touch_keyed(
+        self, table: LockTable, origin: ClientConnection, frame: Frame, receipt_us: int
+    ) -> None:
+        """Do the same for the sender's sessions that keyed acquires name by their nonces."""
+        for request in frame.logged:
+            if type(request) is AcquireKeyed and (
+                found := table.sessions.by_nonce.get(request.nonce)
+            ):
+                session = table.session(found)
+                if (
+                    session is not None
+                    and session.principal == origin.sender_of(request.id).principal
+                ):
+                    self._touch(table, origin, found, receipt_us)
 
     def _admit_unlogged(
         self, table: LockTable, origin: ClientConnection, request: Request, receipt_us: int
@@ -390,7 +409,7 @@ class Leadership:
         if self._counters is not None:
             self._counters.group(group.requests, answers)
         for answer in answers:
-            if type(answer) is SessionOpened:
+            if type(answer) is SessionOpened or type(answer) is KeyedQueued:
                 self.routes.lead(answer.session, origin)
         for token, receipt_us in group.hooks:
             self.renewals.command_ended(table, token, receipt_us)

@@ -16,6 +16,8 @@ from raftlock_wire.ids import Index
 
 STAMP_EVERY_US = 500_000
 """How far the log's last stamp may lag behind the lease clock while anything depends on it (L6)."""
+FORGET_EVERY_US = 20_000
+"""The same while keyed outcomes are overdue, of which each entry forgets a bounded number."""
 KEEP_ALIVE_ROUNDS_US = 75_000
 """The least time since the last round before keep-alives alone start another.
 
@@ -30,6 +32,10 @@ It also bounds how late a new deadline is seen. Guarantee 4 allows 250 ms.
 NEW_WAIT_US = 5_000
 """A wait may be far shorter than any lease, so its deadline is looked at sooner."""
 _NO_GROUPS = b"\x90"
+
+
+def _stamp_every_us(table: LockTable) -> int:
+    return FORGET_EVERY_US if table.keyed.has_overdue(table.stamp_us) else STAMP_EVERY_US
 
 
 class Proposer:
@@ -118,7 +124,9 @@ class Proposer:
             # then still be renewed.
             leadership.due.propose(table, stamp_us, self._handled_until_us(stamp_us))
         if table.needs_clock:
-            self._task.wake_at(now_us + self._raft.last_stamp_us + STAMP_EVERY_US - stamp_us)
+            self._task.wake_at(
+                now_us + self._raft.last_stamp_us + _stamp_every_us(table) - stamp_us
+            )
         due_us, is_behind = leadership.leases.next_us(), leadership.leases.behind
         is_overdue = due_us is not None and due_us <= stamp_us
         self._has_due = is_behind or is_overdue or (not allowed and has_sweeps(table))
@@ -143,7 +151,7 @@ class Proposer:
             if leadership.batcher:
                 self._propose_batches(table)
             elif self.on_trial or (
-                table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US
+                table.needs_clock and stamp_us - self._raft.last_stamp_us >= _stamp_every_us(table)
             ):
                 self._append(_NO_GROUPS)
         if len(leadership.batcher):

@@ -8,7 +8,7 @@ from raftlock.locks import LockTable
 from raftlock.locks.granting import can_grant, fits
 from raftlock.locks.store.holders import NO_LIMIT, Load
 from raftlock.replica.access.quotas import Quota, Quotas
-from raftlock_wire.requests import Acquire, AcquireClaims, Claim, OpenSession, Request
+from raftlock_wire.requests import Acquire, AcquireClaims, AcquireKeyed, Claim, OpenSession, Request
 
 
 class TokenBucket:
@@ -52,6 +52,8 @@ def retry_key(request: Request) -> Hashable:
     """Return what a request has in common with its retries (R1), or None if it has no key."""
     if isinstance(request, Acquire | AcquireClaims):
         return request.session, request.slot, request.n
+    if type(request) is AcquireKeyed:
+        return request.nonce, request.slot, request.n
     return request.nonce if type(request) is OpenSession else None
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from raftlock.locks import LockTable
 from raftlock.locks.model import ClaimGrant, Grant, KeyLease, Waiter
-from raftlock.locks.store import claimed, sessions
+from raftlock.locks.store import claimed, keyed, sessions
 from raftlock.locks.store.encoding import decode_all
 from raftlock.locks.store.grants import number_of
 from raftlock.locks.store.session import Session
@@ -49,7 +49,7 @@ class Usage:
         """Names that are held or waited for."""
         self.waiters = Counts()
         self.sessions = Counts()
-        """Open sessions, and leases of the key space."""
+        """Open sessions, keyed outcomes, and leases of the key space."""
         grants = table.grants
         self._old_token = table.token
         """Later grants are counted when they are made, wherever they are stored."""
@@ -58,11 +58,14 @@ class Usage:
         self._leases = set(grants.key_leases)
         self._pages = set(grants.claimed.pages)
         self._buckets = _filled(grants.buckets)
+        self._keyed = {page.number: page for page in table.keyed.pages}
 
     @property
     def is_complete(self) -> bool:
         """Return whether the whole table has been counted."""
-        return not (self._session_buckets or self._leases or self._pages or self._buckets)
+        return not (
+            self._session_buckets or self._keyed or self._leases or self._pages or self._buckets
+        )
 
     def parts(self) -> list[Any]:
         """Return the large containers, to be freed a slice at a time."""
@@ -93,6 +96,12 @@ class Usage:
         if session.session_id % sessions.SESSION_BUCKETS not in self._session_buckets:
             self.sessions.add(session.principal, change)
 
+    def keyed(self, page: int, stored: Iterable[bytes], change: int) -> None:
+        """Count keyed outcomes that are put on a page (1), or leave it (-1)."""
+        if page not in self._keyed:
+            for outcome in map(keyed.decode, stored):
+                self.sessions.add(outcome.principal, change)
+
     # What the table had at the start
 
     def count_slice(self, table: LockTable) -> None:
@@ -108,6 +117,11 @@ class Usage:
             return self._count_sessions(
                 table.sessions.buckets[self._session_buckets.pop()].values()
             )
+        if self._keyed:
+            number, outcomes = self._keyed.popitem()
+            if number >= table.keyed.first:
+                self.keyed(number, outcomes.stored.values(), 1)
+            return len(outcomes.stored)
         if self._leases:
             if lease := grants.key_leases.get(self._leases.pop()):
                 self.grant(lease, 1)

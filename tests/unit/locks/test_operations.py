@@ -13,6 +13,7 @@ from raftlock_wire.requests import (
     TYPES,
     Acquire,
     AcquireClaims,
+    AcquireKeyed,
     ChangeMetadata,
     ChangeSetting,
     EndDeadlock,
@@ -68,6 +69,7 @@ def test_each_version_has_the_commands_that_it_was_released_with() -> None:
         Op.REVOKE_LEASE,
     }
     assert VERSIONS[10].handlers.keys() ^ VERSIONS[9].handlers.keys() == {SetShards, ReplaceShard}
+    assert VERSIONS[12].handlers.keys() ^ VERSIONS[11].handlers.keys() == {AcquireKeyed}
     assert eighth ^ seventh == {AcquireClaims, ChangeMetadata, EndDeadlock}
 
 

@@ -64,7 +64,7 @@ INTERNAL = {
     "WAITING_SIZE_MAX",
     "WRITE_BUFFER_PAUSE_SIZE",
     # These are in docs/http.md and docs/etcd.md: their callers do not speak this protocol.
-    *(name for name in vars(limits) if name.startswith(("HTTP_", "KEY_", "KEYS_"))),
+    *(name for name in vars(limits) if name.startswith(("HTTP_", "KEY_", "KEYS_", "KEYED_"))),
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
 

@@ -229,6 +229,8 @@ def test_every_record_is_compared_with_the_document() -> None:
         answers.Sample,
         answers.LockSummary,
         answers.Goodbye,
+        answers.KeyedGranted,
+        answers.KeyedQueued,
     }
 
     assert defined - compared == {answers.Record, answers.Pushed, answers.SessionEvent}

@@ -63,6 +63,8 @@ class ModelChecks:
                     self._compare(request, answer[1:], expected)
                 if request[0] == Op.OPEN_SESSION and expected[0] == Status.OK:
                     self.session_principals[expected[2]] = principal
+                if request[0] == Op.ACQUIRE_KEYED and expected[0] == Status.QUEUED:
+                    self.session_principals[expected[-1]] = principal
                 commands.append(Command(principal, address, request, expected))
         model.end_entry()
         self._compare("events", list(map(plain, applied.events)), model.events)
@@ -95,6 +97,7 @@ class ModelChecks:
             (table.token, table.lock_count, table.waiter_count, table.session_count),
             (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
         )
+        self._compare("keyed outcomes", len(table.keyed.by_nonce), len(state.keyed))
         space, keys = table.keys, state.keys
         self._compare(
             "revision, floor, keys and leases",

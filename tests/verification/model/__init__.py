@@ -1,6 +1,6 @@
 """A slow, simple reference model of the lock table and the key space.
 
-It shares only the record sizes and the order of sessions in a list with `raftlock.locks`.
+It shares only the record sizes, some bounds and the order of sessions in a list with `raftlock.locks`.
 """
 
 from tests.verification.model.commands import Model

@@ -7,7 +7,7 @@ from unittest.mock import ANY
 
 from msgspec import to_builtins
 
-from raftlock.locks.store import size
+from raftlock.locks.store import keyed, size
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, Op, Transition
 from raftlock_wire.status import Status
@@ -19,6 +19,7 @@ from tests.verification.model.records import (
     Answer,
     Claim,
     Forcing,
+    Keyed,
     Request,
     Session,
     Slot,
@@ -29,6 +30,7 @@ from tests.verification.sim.next_version import NEXT, PASS_OVER
 DONE: Answer = (Status.OK, True)
 SESSION_EXPIRED: Answer = (Status.SESSION_EXPIRED, True)
 FORBIDDEN: Answer = (Status.FORBIDDEN, True, ANY)
+SWEEPING: Answer = (Status.OVERLOADED, False, ANY, "sweep")
 LOST_ON_RELEASE_SINCE = 6
 BOUNDED_CANCEL_SINCE = 7
 FORCINGS_SINCE = 8
@@ -50,11 +52,14 @@ class Model(KeyCommands):
         """By session: the lowest slot that a CANCEL beyond `slots_max` has closed."""
         self._unswept: set[int] = set()
         """Ended sessions that still count in the table's size."""
+        self._pages: dict[int, int] = {}
+        """When each page of keyed outcomes was opened, by its number."""
         self._handlers: dict[int, Callable[..., Answer | None]] = {
             Op.OPEN_SESSION: self._open_session,
             Op.CLOSE_SESSION: self._close_session,
             Op.ACQUIRE: self._acquire,
             Op.ACQUIRE_CLAIMS: self._acquire_claims,
+            Op.ACQUIRE_KEYED: self._acquire_keyed,
             Op.CANCEL: self._cancel,
             Op.CHANGE_TTL: self._change_ttl,
             Op.CHANGE_METADATA: self._change_metadata,
@@ -89,7 +94,13 @@ class Model(KeyCommands):
         self.key_changes, self._key_work, self._entry_steps = [], 0, 0
 
     def end_entry(self) -> None:
-        """Apply the defaults of a version that the entry has raised."""
+        """Forget old keyed outcomes, and apply the defaults of a version that the entry has raised."""
+        for page, opened_us in list(self._pages.items())[: keyed.FORGOTTEN_PAGES_MAX]:
+            if self._stamp_us >= opened_us + keyed.PAGE_KEPT_US:
+                del self._pages[page]
+                self.state.keyed = {
+                    n: one for n, one in self.state.keyed.items() if one.page != page
+                }
         settings = self.state.settings
         lifts = self.version < MANY_SESSIONS_SINCE <= self._next_version
         if lifts and settings["sessions_max"] == 1_000_000:
@@ -123,6 +134,7 @@ class Model(KeyCommands):
         self.state = State(settings=self.state.settings, keys=keys)
         self._slots.clear()
         self._unswept.clear()
+        self._pages.clear()
         self._postponed.clear()
 
     def _shorten_recovery_wait(self, remaining_ms: int, _reason: str) -> Answer:
@@ -154,7 +166,8 @@ class Model(KeyCommands):
         slots = sum(slot.size for slot in self._slots.values())
         sessions = len(state.sessions) + len(self._unswept)
         keys = state.keys.size + size.LOCK_SIZE * len(state.keys.leases)
-        return size.SESSION_SIZE * sessions + acquires + slots + keys
+        outcomes = sum(one.size for one in state.keyed.values())
+        return size.SESSION_SIZE * sessions + acquires + slots + keys + outcomes
 
     @property
     def _size_limit(self) -> int:
@@ -173,17 +186,23 @@ class Model(KeyCommands):
 
     def _open_session(self, nonce: bytes, ttl_ms: int) -> Answer:
         sessions, most = self.state.sessions, self.state.settings["sessions_max"]
-        for session_id, session in sessions.items():
-            if session.nonce == nonce:
-                return self.state.attach(session_id, nonce, self._principal)
+        if session_id := self.state.session_of(nonce):
+            return self.state.attach(session_id, nonce, self._principal)
+        if nonce in self.state.keyed:
+            return (Status.OVERLOADED, False, ANY, "version")
         if len(sessions) >= most:
             return (Status.QUOTA_EXCEEDED, True, "sessions", most)
         if refusal := self._table_full():
             return refusal
-        session_id = self._last_session + 1
-        self._last_session = session_id + (self.version >= NEXT)
-        sessions[session_id] = Session(nonce, ttl_ms, self._index, self._principal, self._stamp_us)
+        session_id = self._add_session(nonce, ttl_ms)
+        self._last_session += self.version >= NEXT
         return (Status.OK, True, session_id, ttl_ms, 0)
+
+    def _add_session(self, nonce: bytes, ttl_ms: int) -> int:
+        session_id = self._last_session = self._last_session + 1
+        session = Session(nonce, ttl_ms, self._index, self._principal, self._stamp_us)
+        self.state.sessions[session_id] = session
+        return session_id
 
     def _close_session(self, session_id: int) -> Answer:
         if self.state.sessions.pop(session_id, None) is None:
@@ -211,12 +230,8 @@ class Model(KeyCommands):
         return answer[:-1] if answer[0] is Status.HELD else answer
 
     def _acquire_claims(self, session_id: int, slot: int, n: int, *fields: Any) -> Answer:
-        claims, *terms, holding = fields
-        owner, ttl_ms, wait_ms, metadata = terms
-        acquire = Acquire(
-            session_id, slot, n, tuple(map(Claim._make, claims)), owner, ttl_ms, wait_ms, metadata,
-            self._principal, self._address, self._wall_us, self._stamp_us,
-        )  # fmt: skip
+        *asked, holding = fields
+        acquire = self._new_acquire(session_id, slot, n, *asked)
         if session_id not in self.state.sessions:
             return SESSION_EXPIRED
         known = self._slots.get((session_id, slot))
@@ -235,31 +250,50 @@ class Model(KeyCommands):
             self._record(superseded, Status.CANCELLED)
         return self._admit(acquire, holding)
 
+    def _new_acquire(self, session_id: int, slot: int, n: int, *asked: Any) -> Acquire:
+        claims, owner, ttl_ms, wait_ms, metadata = asked
+        return Acquire(
+            session_id, slot, n, tuple(map(Claim._make, claims)), owner, ttl_ms, wait_ms, metadata,
+            self._principal, self._address, self._wall_us, self._stamp_us,
+        )  # fmt: skip
+
     def _slots_max(self, session_id: int) -> int:
         closed = self._closed_slots.get(session_id, limits.SLOTS_MAX)
         return min(int(self.state.settings["slots_max"]), closed)
 
     def _admit(self, acquire: Acquire, holding: tuple[tuple[str, int], ...]) -> Answer:
         """Grant, queue or refuse a new acquire."""
+        status, *detail = self._decide(acquire)
+        if status is Status.OVERLOADED:
+            return SWEEPING
+        if status is Status.QUEUED:
+            kept = tuple(named for named in holding if self.state.keeps(acquire.session, *named))
+            self._queue(acquire._replace(holding=kept))
+        elif status is not Status.OK:
+            self._record(acquire, status, *detail)
+        return self._recorded(acquire)
+
+    def _decide(self, acquire: Acquire) -> tuple[Any, ...]:
+        """Grant a new acquire if possible. Return its status, with the token or a refusal's fields."""
         state, most = self.state, self.state.settings["waiters_per_resource_max"]
         if self._unswept and not state.may_grant(acquire):
             self._make_room(acquire.names)
         if state.may_grant(acquire):
             self._grant(acquire, offer=False)
-        elif not acquire.wait_ms:
-            name = next((claim.resource for claim in acquire.claims if self._is_taken(claim)), None)
-            if name is None:
-                return (Status.OVERLOADED, False, ANY, "sweep")
-            holder = state.holder(name)
-            oldest = (holder.owner, holder.token, holder.wall_us) if holder else ("", 0, 0)
-            self._record(acquire, Status.HELD, *oldest, name)
-        elif self._place(acquire) >= most:
-            self._record(acquire, Status.QUOTA_EXCEEDED, "waiters", most)
-        else:
-            kept = tuple(named for named in holding if state.keeps(acquire.session, *named))
-            state.waiters.append(acquire._replace(holding=kept))
-            self._record(state.waiters[-1], Status.QUEUED)
-        return self._recorded(acquire)
+            return (Status.OK, self.token)
+        if acquire.wait_ms:
+            is_full = self._place(acquire) >= most
+            return (Status.QUOTA_EXCEEDED, "waiters", most) if is_full else (Status.QUEUED,)
+        name = next((claim.resource for claim in acquire.claims if self._is_taken(claim)), None)
+        if name is None:
+            return (Status.OVERLOADED,)
+        holder = state.holder(name)
+        oldest = (holder.owner, holder.token, holder.wall_us) if holder else ("", 0, 0)
+        return (Status.HELD, *oldest, name)
+
+    def _queue(self, waiter: Acquire) -> None:
+        self.state.waiters.append(waiter)
+        self._record(waiter, Status.QUEUED)
 
     def _is_taken(self, claim: Claim) -> bool:
         """Return whether a claim is certain to be in conflict with more than orphans (P4)."""
@@ -299,6 +333,66 @@ class Model(KeyCommands):
         if known.acquire is None or known.status not in (Status.OK, Status.OFFERED):
             return None
         return self.state.held(known.acquire.resource, known.acquire.token)
+
+    # Keyed acquires
+
+    def _acquire_keyed(self, nonce: bytes, *asked: Any) -> Answer:
+        if session_id := self.state.session_of(nonce):
+            return self._keyed_in_session(session_id, *asked)
+        acquire = self._new_acquire(0, 0, 1, *asked)
+        if known := self.state.keyed.get(nonce):
+            if known.acquire.principal != self._principal:
+                return FORBIDDEN
+            self.state.keyed[nonce] = known._replace(page=self._open_page())
+            if known.acquire.content != acquire.content:
+                return (Status.BAD_REQUEST, True, "n", ANY)
+            return self._keyed_answer(known, True)
+        if self._stamp_us < self._refuse_until_us:
+            return RESTORING
+        if refusal := self._table_full():
+            return refusal
+        status, *detail = self._decide(acquire)
+        if status is Status.OVERLOADED:
+            return SWEEPING
+        if status is not Status.QUEUED:
+            self.state.keyed[nonce] = Keyed(acquire, status, tuple(detail), self._open_page())
+            return self._keyed_answer(self.state.keyed[nonce])
+        if len(self.state.sessions) >= (most := self.state.settings["sessions_max"]):
+            return (Status.QUOTA_EXCEEDED, False, "sessions", most)
+        waiter = acquire._replace(session=self._add_session(nonce, limits.KEYED_TTL_MS))
+        self._queue(waiter)
+        return (*self._recorded(waiter), waiter.session)
+
+    def _keyed_in_session(self, session_id: int, *asked: Any) -> Answer:
+        session = self.state.sessions[session_id]
+        if session.principal != self._principal:
+            return FORBIDDEN
+        self.state.sessions[session_id] = session._replace(rev=self._index)
+        is_repeat = (session_id, 0) in self._slots
+        answer = self._acquire_claims(session_id, 0, 1, *asked, ())
+        if answer[0] is Status.QUEUED:
+            return (*answer, session_id)
+        return (*answer, True) if is_repeat and answer[0] in (Status.OK, Status.OFFERED) else answer
+
+    def _keyed_answer(self, known: Keyed, *repeated: bool) -> Answer:
+        if known.status is not Status.OK:
+            count = (0,) if known.status is Status.HELD else ()
+            return (known.status, True, *count, *known.detail)
+        name = known.acquire.resource
+        if grant := self.state.held(name, *known.detail):
+            return (Status.OK, True, 0, grant.token, grant.rev, *repeated)
+        return (Status.NOT_HELD, True, 0, self.state.holder_token(name))
+
+    def _open_page(self) -> int:
+        last = max(self._pages, default=0)
+        count = sum(one.page == last for one in self.state.keyed.values())
+        is_recent = last and self._stamp_us < self._pages[last] + keyed.PAGE_OPEN_US
+        if is_recent and count < keyed.PAGE_KEYS_MAX:
+            return last
+        self._pages[last + 1] = self._stamp_us
+        return last + 1
+
+    # Cancels and timeouts
 
     def _cancel(self, session_id: int, slot: int, n: int) -> Answer:
         if session_id not in self.state.sessions:

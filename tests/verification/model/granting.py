@@ -68,7 +68,8 @@ class Granting:
             stamp_us=self._stamp_us,
             holding=(),
         )
-        self._record(grant, Status.OFFERED if offer else Status.OK)
+        if grant.session:
+            self._record(grant, Status.OFFERED if offer else Status.OK)
         self.transitions.append((Transition.OFFERED if offer else Transition.GRANTED, grant.token))
 
     def _grant_to_waiter(self, waiter: Acquire) -> None:

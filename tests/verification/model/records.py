@@ -3,6 +3,7 @@
 from typing import Any, Literal, NamedTuple
 
 from raftlock.locks.store import size
+from raftlock_wire.codec import pack
 from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
 
@@ -128,6 +129,24 @@ class Slot(NamedTuple):
         if self.status is Status.DEADLOCK:
             total += sum(size.REMEMBERED_SIZE + size.text_size("".join(s[:3])) for s in self.detail)
         return total
+
+
+class Keyed(NamedTuple):
+    """The outcome of a keyed acquire that has no session."""
+
+    acquire: Acquire
+    status: Status
+    detail: tuple[Any, ...]
+    """The token, or the fields of a refusal."""
+    page: int
+    """Keys of one page are forgotten together."""
+
+    @property
+    def size(self) -> int:
+        """Return what it adds to the table's size."""
+        names_first = self.status is Status.HELD and self.detail[-1] == self.acquire.resource
+        detail = self.detail[:-1] if names_first else self.detail
+        return size.KEYED_SIZE + len(pack((self.acquire.principal, bytes(8), self.status, detail)))
 
 
 class Forcing(NamedTuple):

@@ -14,7 +14,7 @@ from raftlock_wire import limits
 from raftlock_wire.messages import ListBy
 from raftlock_wire.status import Status
 from tests.verification.model.key_space import Keys, Lease
-from tests.verification.model.records import Acquire, Answer, Claim, Forcing, Session, Timer
+from tests.verification.model.records import Acquire, Answer, Claim, Forcing, Keyed, Session, Timer
 
 type Position = tuple[Any, ...]
 """A sort key for the infos of one LIST."""
@@ -57,11 +57,13 @@ class State:
     forcings: tuple[tuple[str, Forcing], ...] = ()
     """Under each name of the grant, oldest first."""
     keys: Keys = field(default_factory=Keys)
+    keyed: dict[bytes, Keyed] = field(default_factory=dict)
+    """By nonce."""
 
     def copy(self) -> State:
         """Return a copy that later commands do not affect."""
         parts = dict(self.sessions), dict(self.grants), list(self.waiters), dict(self.settings)
-        return State(*parts, self.forcings, self.keys)
+        return State(*parts, self.forcings, self.keys, dict(self.keyed))
 
     def is_orphan(self, grant: Acquire) -> bool:
         """Return whether a grant is bound to a session that has ended. Reads do not show it."""
@@ -215,6 +217,10 @@ class State:
         if session is None:
             return (Status.SESSION_EXPIRED, True)
         return (Status.OK, True, session.events)
+
+    def session_of(self, nonce: bytes) -> int:
+        """Return the id of the session with this nonce, or 0."""
+        return next((number for number, one in self.sessions.items() if one.nonce == nonce), 0)
 
     def attach(self, session_id: int, nonce: bytes, principal: str) -> Answer:
         """Return the answer to an ATTACH."""

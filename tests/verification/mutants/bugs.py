@@ -7,6 +7,7 @@ from tests.verification.mutants import (
     derived_bugs,
     disk_bugs,
     key_bugs,
+    keyed_bugs,
     lease_bugs,
     member_bugs,
     raft_bugs,
@@ -29,6 +30,7 @@ BUGS: dict[str, Mutant] = {
         answer_bugs,
         claim_bugs,
         key_bugs,
+        keyed_bugs,
         shard_bugs,
         derived_bugs,
     )

@@ -47,7 +47,11 @@ BUGS: tuple[Mutant, ...] = (
         name="OK answered where OFFERED was",
         breaks="a retried acquire that had to wait returns OK instead of OFFERED (L10)",
         edits=(
-            Edit(f"{_ACQUIRE}:_answer", "    current = ", "    status = Status.OK\n    current = "),
+            Edit(
+                f"{_ACQUIRE}:repeat_grant",
+                "    current = ",
+                "    status = Status.OK\n    current = ",
+            ),
         ),
         profiles=("default", "network", "everything"),
     ),
@@ -190,7 +194,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="waiters are served in order of address instead of log order (guarantee 5)",
         edits=(
             Edit(
-                f"{_ACQUIRE}:_enqueue",
+                f"{_ACQUIRE}:enqueue",
                 "state.queues.append(waiter)",
                 "queue = state.waiters(waiter.resource)\n"
                 "    behind = [other for other in queue if other.address > waiter.address]\n"

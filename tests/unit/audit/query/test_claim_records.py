@@ -22,7 +22,7 @@ class Story:
             self.log.open()
 
     def do(self, op, *fields):
-        request = (int(op), 7 if op < Op.EXPIRE_LOCK else 0, *fields)
+        request = (int(op), 0 if Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS else 7, *fields)
         rows = of_entry(self.log, ("", ADDRESS, request))
         self.rows += rows
         return rows

@@ -264,7 +264,7 @@ def test_full_snapshot_is_used_when_an_increment_cannot_be(why: str) -> None:
 def test_the_journal_takes_less_memory_than_the_text_of_its_names() -> None:
     """Millions of them may come while one snapshot is saved."""
     names = [f"orders/europe/{number}" for number in range(3 * RECENT_MAX)]
-    journal = changes.Changes(0)
+    journal = changes.Changes(0, 0)
     tracemalloc.start()
     try:
         for name in names:
