@@ -21,6 +21,7 @@ from raftlock.replica.apply.completions import Completions
 from raftlock.replica.apply.maintenance import Maintenance
 from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
@@ -82,7 +83,7 @@ class Components:
         """
         self._effects = Effects()
         self._scheduler = Scheduler()
-        self._revoked: deque[int] = deque()
+        self._revoked: deque[ClientConnection] = deque()
         """Connections whose key the access file no longer lists, and that are yet to be closed."""
         self.status = ReplicaStatus(self)
         self._build_storage(applied, membership)

@@ -12,7 +12,7 @@ from typing import Any
 
 from raftlock.replica import peer_messages
 from raftlock.replica.access.authorization import Access
-from raftlock.replica.clients.connections import UNKNOWN_KEY
+from raftlock.replica.clients.connections import NO_GATEWAY, UNKNOWN_KEY
 from raftlock.replica.components import Components
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.jobs.audit import AuditJob
@@ -74,12 +74,14 @@ class Replica(Components):
         Return True if more remain to be closed, in which case the caller must call again.
         """
         if access is not self.clients.access or not self._revoked:
-            self._revoked = deque(origin.conn_id for origin in self.clients.allow(access))
+            self._revoked = deque(self.clients.allow(access))
             self.quotas.configure(access.quotas)
             self.watches.rights_changed()
             self.key_watches.rights_changed()
         for _ in range(min(CLOSED_AT_ONCE, len(self._revoked))):
-            self.close_client(self._revoked.popleft(), "refused", UNKNOWN_KEY, "access_key")
+            origin = self._revoked.popleft()
+            why, reason = (NO_GATEWAY, "link") if origin.is_link else (UNKNOWN_KEY, "access_key")
+            self.close_client(origin.conn_id, "refused", why, reason)
         return bool(self._revoked)
 
     def close_client(self, conn_id: int, code: str, text: str, reason: str) -> None:

@@ -182,6 +182,8 @@ CLIENT_REASONS = {
     "hello": "malformed HELLO",
     "version": "no common protocol version",
     "cluster_id": "wrong cluster ID",
+    "link": "a gateway lacks the right `gateway`, or an access file",
+    "gateway": "a gateway refused a caller, for a reason that is not listed here",
     "access_key": "unknown or revoked API key",
     "token_expired": "the JWT has expired",
     "token_not_yet_valid": "the JWT's `nbf` is in the future",

@@ -10,7 +10,7 @@ from raftlock_wire.requests import Request
 LINKS_SINCE = 12
 """Builds that support this state machine version understand FORWARD_LINK."""
 ALIASES_MAX = 16_384
-"""More than a link has unanswered requests, so the alias that is retired has none."""
+"""A request that is unanswered while so many other senders follow it gets no answer, and times out."""
 
 
 class Aliases[Link]:

@@ -92,7 +92,16 @@ def test_the_seeds_hold_every_kind_of_chunk_and_of_effect():
 
 
 @pytest.mark.parametrize(
-    "name", ["request", "client-frame", "apply", "gateway-frame", "snapshot-state", "audit-rows"]
+    "name",
+    [
+        "request",
+        "client-frame",
+        "apply",
+        "gateway-frame",
+        "link-frame",
+        "snapshot-state",
+        "audit-rows",
+    ],
 )
 def test_the_seeds_are_accepted(name):
     target = TARGETS[name]

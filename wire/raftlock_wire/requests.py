@@ -444,7 +444,7 @@ class KeyRequest(Request):
 class ReportRefusal(KeyRequest, tag=int(Op.REPORT_REFUSAL)):
     """Have the node count, log and audit that the sender's credential was refused."""
 
-    reason: Annotated[str, Meta(pattern=r"^[a-z_]{1,32}$")]
+    reason: Annotated[str, Meta(pattern=r"^[a-z_]{1,32}\Z")]
     why: Annotated[str, Meta(max_length=limits.REASON_SIZE_MAX)]
 
 

@@ -18,10 +18,11 @@ from raftlock.replica.clients.connections import Clients
 from raftlock.replica.clients.decode import Malformed
 from raftlock.replica.clients.frames import Frame, Refused, bad_request, overloaded
 from raftlock.replica.members.confirmation import Confirmation
-from raftlock.replica.shards import placement_of, refusal_by_placement
+from raftlock.replica.shards import JOIN_RETRY_MS, placement_of, refusal_by_placement
 from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire.keys import Compare, KeysRefused, Problem, Put, parts_of
 from raftlock_wire.requests import ForceRelease, KeepAlive, ReadKeys, WriteKeys
+from raftlock_wire.shards import UNCONFIRMED
 
 OLD_VERSION = "version"
 """A member's build lacks the command, or the cluster has not yet seen that all have it."""
@@ -75,6 +76,7 @@ class Checks:
         """On the node that serves the connection, which alone knows its rights and sessions (R6)."""
         self.before_forwarding: Sequence[Check] = (
             (kinds_where(lambda op: op.since >= LINKS_SINCE), self._check_version),
+            (frozenset({KeepAlive}), self._check_confirmed),
             (_ALL, clients.forwarding),
         )
         self.before_answer: Sequence[Check] = (
@@ -144,7 +146,10 @@ class Checks:
         ]
 
     def _reserve_sessions(self, origin: ClientConnection, frame: Frame) -> Refused:
-        return origin.reserve_sessions(frame.requests, self._applier.table)
+        # A link attaches nothing: any of its senders could then list the session that all share.
+        return (
+            [] if origin.is_link else origin.reserve_sessions(frame.requests, self._applier.table)
+        )
 
     def _check_placement(self, origin: ClientConnection, frame: Frame) -> Refused:
         table, confirmed = self._applier.table, self._confirmation.is_confirmed
@@ -158,6 +163,17 @@ class Checks:
                     request, placement, table, is_confirmed=confirmed, on_link=origin.is_link
                 )
             )
+        ]
+
+    def _check_confirmed(self, origin: ClientConnection, frame: Frame) -> Refused:
+        """Refuse a link's keep-alives on an unconfirmed shard (S4), if its leader may know no links."""
+        is_trusted = self._configured is None or self._confirmation.is_confirmed
+        if is_trusted or not origin.is_link or self._applier.table.version >= LINKS_SINCE:
+            return []
+        return [
+            (request, overloaded(request.id, UNCONFIRMED, JOIN_RETRY_MS))
+            for request in frame.requests
+            if type(request) is KeepAlive
         ]
 
     def _check_version(self, _origin: ClientConnection, frame: Frame) -> Refused:

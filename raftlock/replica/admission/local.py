@@ -105,7 +105,7 @@ class LocalRequests:
                 self._report = self._report or self._status()
                 answer = NamedValues(id=request.id, values=self._report)
             elif type(request) is NodeDetails:
-                answer = self._details(request, origin.rights)
+                answer = self._details(request, origin.rights_of(origin.sender_of(request.id)))
             elif isinstance(request, (Get, Describe, List)):
                 answer = self._read_stale(request)
             elif type(request) is ReadKeys:

@@ -18,6 +18,7 @@ from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.peer_messages import Refused
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.telemetry.counters import Counters
+from raftlock.telemetry.metrics import CLIENT_REASONS
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, BadRequest, Forbidden, Overloaded, QuotaExceeded
 from raftlock_wire.ids import NO_NODE, NodeId
@@ -98,9 +99,11 @@ class RefusalCounts:
 
     def refused_at_gateway(self, sender: Sender, report: ReportRefusal) -> None:
         """Count and log a credential that a gateway has refused, as if this node had."""
-        self.count(sender, int(Status.UNAUTHENTICATED), report.reason)
+        # The reason labels a metric, and a newer gateway may know more of them.
+        reason = report.reason if report.reason in CLIENT_REASONS else "gateway"
+        self.count(sender, int(Status.UNAUTHENTICATED), reason)
         self._effects.notice(
-            "client_refused", address=sender.address, reason=report.reason, why=report.why
+            "client_refused", address=sender.address, reason=reason, why=report.why
         )
 
     def count(self, sender: Sender, status: int, reason: str) -> None:

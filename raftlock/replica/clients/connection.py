@@ -142,9 +142,9 @@ class ClientConnection:
         """Return unanswered requests in order, as runs that have one sender each."""
         if not self.is_link:
             return ((self.sender, requests),)
-        senders, own = self.senders, self.sender
-        runs = groupby(requests, lambda request: senders.get(request.id) or own)
-        return [(sender, list(run)) for sender, run in runs]
+        # A stated sender may equal the gateway's own, and must not share its run.
+        runs = groupby(requests, lambda request: self.senders.get(request.id))
+        return [(sender or self.sender, list(run)) for sender, run in runs]
 
     def rights_of(self, sender: Sender) -> Rights | None:
         """Return what a sender may do, or None as for `rights`. A link may keep its own sessions."""
@@ -179,10 +179,9 @@ class ClientConnection:
                 self.attached.discard(session)
 
     @property
-    def limited_rights(self) -> Rights | None:
-        """Return its rights if there are locks that it may not read, otherwise None."""
-        rights = self.rights
-        return None if rights is None or rights.reads_all else rights
+    def is_limited(self) -> bool:
+        """Return whether there can be locks that it, or a sender on it, may not read."""
+        return self.access is not None or not (self.rights is None or self.rights.reads_all)
 
     @property
     def wants_input(self) -> bool:

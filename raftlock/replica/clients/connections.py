@@ -220,7 +220,7 @@ class Clients:
         return ""
 
     def allow(self, access: Access) -> list[ClientConnection]:
-        """Apply an access file, and return the connections whose key it no longer lists."""
+        """Apply an access file, and return the connections whose key or link it no longer allows."""
         self.access = access
         revoked = []
         rights: dict[str, Rights] = {}
@@ -238,7 +238,8 @@ class Clients:
                 origin.access = access
             elif name:
                 revoked.append(origin)
-        return revoked
+        # They are closed in batches, and until then a link can state any sender.
+        return sorted(revoked, key=lambda origin: not origin.is_link)
 
     # Forwarding (R7)
 

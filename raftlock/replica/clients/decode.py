@@ -13,7 +13,7 @@ from msgspec.msgpack import Decoder, encode
 from raftlock.locks.operations import OPERATIONS, Route
 from raftlock_wire import limits
 from raftlock_wire.checks import FIELDS, GATEWAY_FIELDS, check_request
-from raftlock_wire.codec import unpack
+from raftlock_wire.codec import array_header, split_array, unpack
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.requests import AcquireKeyed, KeyRequest, Renew, Request, from_fields
 
@@ -40,6 +40,7 @@ def _decoder(kinds: Sequence[type[Request]]) -> Callable[[bytes], Any]:
 _SENT = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
 _decode = _decoder([kind for kind in _SENT if not issubclass(kind, KeyRequest | AcquireKeyed)])
 _decode_with_keys = _decoder(_SENT)
+_KEY_CODES = frozenset(kind.code for kind in _SENT if issubclass(kind, KeyRequest))
 
 
 def decode_frame(
@@ -71,7 +72,24 @@ def _decode_strictly(payload: bytes, keys: bool) -> list[Message]:
     values = unpack(payload)
     if type(values) is not tuple or not 1 <= len(values) <= limits.FRAME_MESSAGES_MAX:
         raise BadFrame(f"not an array of 1 to {limits.FRAME_MESSAGES_MAX} messages")
-    return [_validated(value, keys) for value in values]
+    messages = [_validated(value, keys) for value in values]
+    if keys:
+        # `check_request` knows no key requests, and those of other callers must not fail too.
+        for at, encoded in enumerate(split_array(payload)):
+            if messages[at].code in _KEY_CODES and messages[at].id:
+                messages[at] = _key_request(messages[at], encoded)
+    return messages
+
+
+def _key_request(head: Message, encoded: bytes) -> Message:
+    try:
+        request: Request = _decode_with_keys(array_header(1) + encoded)[0]
+        request.check()
+    except BadField as error:
+        return Malformed(head.code, head.id, error.field, error.problem)
+    except (DecodeError, RecursionError) as error:
+        return Malformed(head.code, head.id, "request", str(error))
+    return request
 
 
 def _validated(value: Any, keys: bool) -> Message:

@@ -40,7 +40,8 @@ class Outbox:
 
     def answers(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
         """Add answers, each of which ends the attempt with its request id."""
-        if origin.opening or origin.concealed or (origin.rights and _has_cycle(origin, answers)):
+        has_rules = origin.rights or origin.access
+        if origin.opening or origin.concealed or (has_rules and _has_cycle(origin, answers)):
             answers = [screen(origin, answer) for answer in answers]
             self.screened_answers(origin, answers)
         else:
@@ -133,11 +134,11 @@ def screen(origin: ClientConnection, answer: Answer) -> Answer:
         origin.opening.remove(answer.id)
         if type(answer) is SessionOpened:
             origin.attached.add(answer.session)
-    if type(answer) is Deadlocked and origin.rights is not None:
-        return conceal_cycle(answer, origin.rights)
+    if type(answer) is Deadlocked and (rights := origin.rights_of(origin.sender_of(answer.id))):
+        return conceal_cycle(answer, rights)
     return conceal(answer) if answer.id in origin.concealed else answer
 
 
 def _has_cycle(origin: ClientConnection, answers: Sequence[Answer]) -> bool:
     """Return whether a cycle may have to be concealed. Any repeated acquire can be told one."""
-    return origin.limited_rights is not None and Deadlocked in map(type, answers)
+    return origin.is_limited and Deadlocked in map(type, answers)

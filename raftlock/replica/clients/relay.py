@@ -34,7 +34,7 @@ def relay(outbox: Outbox, origin: ClientConnection, messages: Sequence[Array]) -
     """Pass on events, and the answers to requests that have not been answered UNKNOWN meanwhile."""
     answers: list[object] = []
     screens = bool(origin.opening or origin.concealed)
-    is_limited = origin.limited_rights is not None
+    is_limited = origin.is_limited
     for message in messages:
         request_id = message[0]
         if request_id == 0:

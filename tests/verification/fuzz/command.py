@@ -28,12 +28,13 @@ from tests.verification.fuzz.corpus import Corpus
 from tests.verification.fuzz.files import FILE_TARGETS
 from tests.verification.fuzz.judge import Judged, Target, failure_id, judge, minimised
 from tests.verification.fuzz.keys import GATEWAY_TARGET
+from tests.verification.fuzz.links import LINK_TARGET
 from tests.verification.fuzz.mutator import Mutator
 from tests.verification.fuzz.wire import WIRE_TARGETS
 from tests.verification.sources import source_id
 
 TARGETS: dict[str, Target] = {
-    target.name: target for target in (*WIRE_TARGETS, GATEWAY_TARGET, *FILE_TARGETS)
+    target.name: target for target in (*WIRE_TARGETS, GATEWAY_TARGET, LINK_TARGET, *FILE_TARGETS)
 }
 BATCH = 5_000
 """Inputs per batch. Batches are independent, so they can run in any process and order."""

@@ -50,7 +50,7 @@ KEY_LOG: tuple[tuple[r.Request, ...], ...] = (
     (r.WriteKeys(6, _NESTED), r.RevokeLease(7, 9), r.GrantLease(8, -7, 2_000)),
 )  # fmt: skip
 """A log with one of everything that the key space has. Fuzzed requests meet the table that it leaves."""
-_REQUESTS: tuple[r.Request, ...] = (
+KEY_REQUESTS: tuple[r.Request, ...] = (
     r.WriteKeys(1, Txn((_IS_ABSENT,), (Put(b"m/2", lease=-7), _FIRST), (Range(b"m/2"), _FIRST))),
     r.WriteKeys(2, Txn((), (_NESTED, Delete(b"m/", b"m0", prev_kv=True)))),
     r.ReadKeys(3, Range(b"\0", NO_END, 2, max_mod_revision=TOKEN + 9), stale=True),
@@ -68,7 +68,7 @@ _REQUESTS: tuple[r.Request, ...] = (
     r.ReportRefusal(15, "access_key", "the API key is not in the access file"),
 )
 check(
-    set(map(type, _REQUESTS))
+    set(map(type, KEY_REQUESTS))
     == {kind for kind in r.TYPES.values() if issubclass(kind, r.KeyRequest)},
     "every key request is a seed",
 )
@@ -111,7 +111,7 @@ def _read(table: LockTable, read: r.Request) -> Any:
 
 
 def _seeds() -> list[bytes]:
-    return [*(pack_own([request]) for request in _REQUESTS), pack_own(_REQUESTS)]
+    return [*(pack_own([request]) for request in KEY_REQUESTS), pack_own(KEY_REQUESTS)]
 
 
 GATEWAY_TARGET = Target(

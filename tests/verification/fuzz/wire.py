@@ -85,6 +85,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (60, 60, 1, "c" * 32, "d" * 32, "its disks are lost"),
     (61, 61, "the power is back"),
     (63, 63, 1, 1, None, "key", "gateway", True),
+    (64, 64, ("order:1",)),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(
@@ -279,6 +280,7 @@ def _peer_seeds() -> list[bytes]:
     return [
         *(peer_messages.encode(message) for message in messages),
         peer_messages.encode_forward([(1, "", "h:1", pack([REQUESTS[5]])), (2, "p", "h:2", b"")]),
+        peer_messages.encode_forward([(1, "p", "h:1", b"")], peer_messages.FORWARD_LINK),
         peer_messages.encode_forward_result([(1, pack([1, (5, 0, True)]))]),
         peer_messages.encode_forward_closed([1, 2, 3]),
         peer_messages.encode_refusals(TOKEN, [(11, "queue", "p", "h", 7)]),

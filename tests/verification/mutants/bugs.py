@@ -9,6 +9,7 @@ from tests.verification.mutants import (
     key_bugs,
     keyed_bugs,
     lease_bugs,
+    link_bugs,
     member_bugs,
     raft_bugs,
     shard_bugs,
@@ -33,6 +34,7 @@ BUGS: dict[str, Mutant] = {
         keyed_bugs,
         shard_bugs,
         derived_bugs,
+        link_bugs,
     )
     for mutant in module.BUGS
 }

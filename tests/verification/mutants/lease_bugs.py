@@ -151,7 +151,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a group renewed by whoever repeats its request",
         breaks="another principal can keep the locks alive by replaying a request (R8)",
-        edits=(Edit(f"{_RENEWALS}._renew_again", "== renewal.origin.principal", "is not None"),),
+        edits=(Edit(f"{_RENEWALS}._renew_again", "== renewal.principal", "is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(
@@ -311,7 +311,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEADING}._hold_renewals",
-                "can_affect_lease(table, origin.principal, request)",
+                "can_affect_lease(table, origin.sender_of(request.id).principal, request)",
                 "True",
             ),
         ),

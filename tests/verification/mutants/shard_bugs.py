@@ -74,7 +74,7 @@ BUGS = (
     Mutant(
         name="an unconfirmed shard renews",
         breaks="a lease of a replaced shard outlasts its successor's wait",
-        edits=(Edit("raftlock.replica.shards:refusal_by_placement", "serves and _resumes(request, table)", "False"),),
+        edits=(Edit("raftlock.replica.shards:refusal_by_placement", "serves and resumes", "False"),),
         directed=_UNCONFIRMED,
     ),
 )  # fmt: skip

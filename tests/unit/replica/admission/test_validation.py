@@ -6,29 +6,37 @@ compare what it answers with that definition.
 """
 
 import random
+import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 import msgpack
 import pytest
+from msgspec.structs import fields
 
 from raftlock.locks.operations import OPERATIONS
 from raftlock.replica.admission.local import is_local
 from raftlock.replica.jobs.queries import RecordsRunner
+from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire import limits
-from raftlock_wire.checks import check_request
+from raftlock_wire.checks import FIELDS, GATEWAY_FIELDS, check_request
 from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.errors import BadField, BadFrame
+from raftlock_wire.keys import Int64
 from raftlock_wire.messages import Event, Op
-from raftlock_wire.requests import from_fields
+from raftlock_wire.requests import TYPES, KeyRequest, Number, from_fields
 from raftlock_wire.status import Status
+from tests.unit.replica.clients.test_links import remembered
 from tests.unit.replica.kit import Message, Nodes
 from tests.unit.wire import document, samples
 from tests.unit.wire.samples import USUAL, longest, signed
+from tests.verification.fuzz.wire import check_snapshot
 
 DOCUMENT = document.read()
 NONCE = b"n" * limits.NONCE_SIZE
 NAMES_SESSION = (Op.ACQUIRE, Op.CANCEL, Op.KEEP_ALIVE, Op.CLOSE_SESSION)
+KEY_CODES = {code for code, kind in TYPES.items() if issubclass(kind, KeyRequest)}
 FREQUENT = (Op.ACQUIRE, Op.RELEASE, Op.RENEW, Op.KEEP_ALIVE)
 
 
@@ -95,10 +103,10 @@ def borderline(field: document.Field) -> list[bytes]:
 
 def elements(op: Op, request_id: int, session: int) -> list[bytes]:
     """Return the encoded elements of a valid request."""
-    code, _, *fields = USUAL[op]
+    code, _, *values = USUAL[op]
     if op in NAMES_SESSION:
-        fields[0] = session
-    return [pack(value) for value in (code, request_id, *fields)]
+        values[0] = session
+    return [pack(value) for value in (code, request_id, *values)]
 
 
 def array(items: list[bytes]) -> bytes:
@@ -138,16 +146,15 @@ class Client:
         """Send a frame, and compare the node's reaction with the definition."""
         nodes = self.nodes
         if self.conn in nodes.closed:
-            self.conn = nodes.connect(self.node)
-            nodes.ask(self.conn, (int(Op.ATTACH), 1, self.session, NONCE))
+            self._reconnect()
         nodes.send_bytes(self.conn, payload)
         try:
-            requests = unpack(payload)
-            if type(requests) is not tuple or not requests:
-                raise BadFrame(f"not an array of 1 to {limits.FRAME_MESSAGES_MAX} messages")
+            requests = self._requests(payload)
         except BadFrame as error:
             nodes.until(lambda: self.conn in nodes.closed, ms=20)
-            assert self._received() == [(0, Event.GOODBYE, "bad_frame", str(error))], payload[:200]
+            ((*goodbye, text),) = self._received()
+            assert goodbye == [0, Event.GOODBYE, "bad_frame"], payload[:200]
+            assert str(error) in ("", text), payload[:200]
             return
 
         received: list[Message] = []
@@ -160,12 +167,26 @@ class Client:
             return len(received) >= len(requests) or self.conn in nodes.closed
 
         nodes.until(all_answered)
-        expected = [answer for request in requests if (answer := refusal(request))]
-        if self.node != nodes.leader():
-            expected += self._repeated_ids(requests)
         assert self.conn not in nodes.closed, payload[:200]
-        assert sorted(filter(is_from_validation, received)) == sorted(expected), payload[:200]
         assert sorted(answer[0] for answer in received) == sorted(map(id_of, requests))
+        self._check_refusals(requests, list(filter(is_from_validation, received)))
+
+    def _reconnect(self) -> None:
+        self.conn = self.nodes.connect(self.node)
+        self.nodes.ask(self.conn, (int(Op.ATTACH), 1, self.session, NONCE))
+
+    def _requests(self, payload: bytes) -> Sequence[Any]:
+        """Return a frame's requests. Raise BadFrame, with the goodbye's text if that is defined."""
+        requests = unpack(payload)
+        if type(requests) is not tuple or not requests:
+            raise BadFrame(f"not an array of 1 to {limits.FRAME_MESSAGES_MAX} messages")
+        return requests
+
+    def _check_refusals(self, requests: Sequence[Any], refusals: list[Message]) -> None:
+        expected = [answer for request in requests if (answer := refusal(request))]
+        if self.node != self.nodes.leader():
+            expected += self._repeated_ids(requests)
+        assert sorted(refusals) == sorted(expected)
 
     def _repeated_ids(self, requests: Sequence[Any]) -> list[Message]:
         """Return a follower's refusals of the requests that it would forward under an id in use."""
@@ -197,16 +218,75 @@ class Client:
         self.nodes.until(lambda: len({replica.table.digest() for replica in replicas}) == 1)
 
 
+class LinkClient(Client):
+    """The same on a gateway's link."""
+
+    def __init__(self, role: str) -> None:
+        super().__init__(on_follower=role != "leader")
+        if role == "old leader":
+            self.nodes.replicas[self.node].link_made(self.nodes.leader(), LINKS_SINCE - 1)
+        self._reconnect()
+
+    def _reconnect(self) -> None:
+        self.conn = self.nodes.connect(self.node, greet=False, gateway=True)
+        assert self.nodes.ask(self.conn, USUAL[Op.LINK])[1] == Status.OK
+
+    def _requests(self, payload: bytes) -> Sequence[Any]:
+        with suppress(BadFrame):
+            match unpack(payload):
+                case (tuple(senders), tuple(requests)) if all(map(is_sender, senders)):
+                    if 0 < len(senders) == len(requests) == len(set(map(id_of, requests))):
+                        return requests
+        raise BadFrame("")
+
+    def _check_refusals(self, requests: Sequence[Any], refusals: list[Message]) -> None:
+        """Only their types define key requests, so the valid ones are listed here."""
+        refused = {answer[0]: answer for answer in refusals}
+        for request in requests:
+            answer = refused.get(id_of(request))
+            if id_of(request) and type(request[0]) is int and request[0] in KEY_CODES:
+                assert (answer is None) == is_valid_key_request(request), request
+            else:
+                assert answer == refusal(request, GATEWAY_FIELDS)
+
+    def check_replicas_agree(self) -> None:
+        """No node is left with a sender, and what they have stored survives a snapshot."""
+        super().check_replicas_agree()
+        assert remembered(self.nodes) == []
+        check_snapshot(self.nodes.table())
+
+
+def is_sender(value: Any) -> bool:
+    """Return whether a value may be an element of a link's senders."""
+    match value:
+        case (str(principal), str(address)):
+            return (
+                len(principal) <= limits.PRINCIPAL_SIZE_MAX
+                and len(address) <= limits.ADDRESS_SIZE_MAX
+            )
+    return value is None
+
+
+def is_valid_key_request(request: Message) -> bool:
+    """Judge the key requests that these tests send, or make by changing a code."""
+    match request:
+        case (Op.REPORT_REFUSAL, _, str(reason), str(why)):
+            return bool(re.fullmatch("[a-z_]{1,32}", reason)) and len(why) <= limits.REASON_SIZE_MAX
+        case (code, _, int()):
+            return [field.type for field in fields(TYPES[code])][1:] in ([Number], [Int64])
+    return request[0] in (Op.LIST_LEASES, Op.ACK_KEY_EVENTS) and len(request) == 2
+
+
 def id_of(request: Any) -> int:
     """Return the id under which a request is answered: 0 if it has no valid one."""
     request_id = request[1] if type(request) is tuple and len(request) > 1 else 0
     return request_id if type(request_id) is int and 0 < request_id <= limits.NUMBER_MAX else 0
 
 
-def refusal(request: Any) -> Message | None:
+def refusal(request: Any, known: Any = FIELDS) -> Message | None:
     """Return the answer that the definition gives to a malformed request."""
     try:
-        check_request(request)
+        check_request(request, known)
     except BadField as error:
         return (id_of(request), Status.BAD_REQUEST, False, error.field, error.problem)
     return None
@@ -305,3 +385,69 @@ def test_a_frame_may_have_as_many_requests_as_the_limit_and_no_more() -> None:
 
     for count in (limits.FRAME_MESSAGES_MAX, limits.FRAME_MESSAGES_MAX + 1):
         client.check(pack([(int(Op.RELEASE), n + 1, "r", 1) for n in range(count)]))
+
+
+# Links
+
+ON_A_LINK = pytest.mark.parametrize("role", ["leader", "follower", "old leader"])
+ANN = pack(("ann", "192.0.2.8:1"))
+REPORT = (Op.REPORT_REFUSAL, 7, "access_key", "why")
+
+
+@ON_A_LINK
+def test_every_odd_sender_is_judged_as_defined(role: str) -> None:
+    """Those that are accepted get a lock, which takes them through the log and into the table."""
+    client = LinkClient(role)
+    sizes = (limits.PRINCIPAL_SIZE_MAX, limits.ADDRESS_SIZE_MAX)
+    texts = [pack(letter * (size + more)) for letter in "x🔒" for size in sizes for more in (0, 1)]
+    senders = [
+        *WRONG_TYPES,
+        *(array([value, pack("host")]) for value in (*WRONG_TYPES, *texts)),
+        *(array([pack("ann"), value]) for value in (*WRONG_TYPES, *texts)),
+    ]
+
+    for n, sender in enumerate(senders):
+        acquire = (Op.ACQUIRE, 8, client.session, n, 1, f"r{n}", "me", 60_000, 0, None)
+        client.check(array([array([sender, sender]), pack([REPORT, acquire])]))
+    for payload in (*WRONG_TYPES, *samples.bad_link_frames().values()):
+        client.check(payload)
+
+    client.nodes.run(limits.REFUSALS_EVERY_MS + 100)
+    client.check_replicas_agree()
+
+
+@ON_A_LINK
+def test_every_odd_report_of_a_refusal_is_judged_as_defined(role: str) -> None:
+    """Each of its elements is replaced in turn, and one is added."""
+    client = LinkClient(role)
+    sizes = (32, 33, limits.REASON_SIZE_MAX, limits.REASON_SIZE_MAX + 1)
+    texts = ["A", "a b", "a\n", *("a" * size for size in sizes)]
+    valid = list(map(pack, REPORT))
+
+    for at in range(len(valid) + 1):
+        for value in (*WRONG_TYPES, *map(pack, texts)):
+            report = array([*valid[:at], value, *valid[at + 1 :]])
+            client.check(array([array([ANN]), array([report])]))
+
+    client.check_replicas_agree()
+
+
+@ON_A_LINK
+def test_an_odd_request_on_a_link_does_not_affect_other_senders(role: str) -> None:
+    """Every request is tried as it should be, and the frequent ones with every odd value."""
+    client = LinkClient(role)
+    senders = array([pack(None), ANN, pack(("bob", "192.0.2.9:1"))])
+    before = array(elements(Op.RELEASE, 70, client.session))
+    after = pack((Op.LIST_LEASES, 71))
+    odd = [request for op in FREQUENT for request in variants(op, 7, client.session)]
+    keyed = list(map(pack, (Op.ACQUIRE_KEYED, 7, NONCE, [("r", 1, 1)], "me", 100, 0, None)))
+    odd += [
+        array([*keyed[:at], value, *keyed[at + 1 :]])
+        for at in range(len(keyed))
+        for value in (*WRONG_TYPES, *METADATA)
+    ]
+
+    for request in (*odd, *(array(elements(op, 7, client.session)) for op in USUAL)):
+        client.check(array([senders, array([before, request, after])]))
+
+    client.check_replicas_agree()
