@@ -12,6 +12,10 @@ mix (5% reads), skew (Zipf names), contended (an operation is a handover), turno
 command), renewed (each lease three times per TTL, in batches) and renewed-changing (no batch is
 repeated). The last three hold --locks locks, and need slices of a few seconds. Renewals follow a
 schedule, so compare their CPU time and not their rate.
+
+Three more: http (one acquire at a time, by wrk), command (`raftlock lock x -- true`) and tasks (200
+tasks on one AsyncClient; an operation is a lock and its release). The last two run each side's own
+client.
 """
 
 import argparse
@@ -25,7 +29,14 @@ from pathlib import Path
 
 from bench.comparison import paired
 from bench.report.machine import machine_line
-from bench.report.options import UsageError, add_seconds, add_turnover_options, count, positive
+from bench.report.options import (
+    UsageError,
+    add_seconds,
+    add_turnover_options,
+    count,
+    names_in,
+    positive,
+)
 from bench.report.results import write
 from bench.report.table import table
 
@@ -37,7 +48,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("commit", type=commit_of, nargs="?", metavar="COMMIT", help="the baseline's source")
     add("--python", help="the baseline's interpreter: another venv's bin/python")
     add("--env", action="append", metavar="NAME=VALUE", help="a variable for the baseline's nodes")
-    add("--workload", choices=paired.ALL, default="pipelined", help="see above")
+    add("--workload", default="pipelined", help="see above; several with commas between")
     add("--rate", type=positive, help="op/s of an open loop, instead of a closed one")
     add("--restart", action="store_true", help="at the end, time a killed follower's recovery")
     add("--rounds", type=count, default=4, help="pairs of clusters")
@@ -47,20 +58,28 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    if options.rate and options.workload not in paired.PACED:
-        raise UsageError(f"--rate works with {', '.join(paired.PACED)}, not {options.workload}")
+    workloads = names_in(options.workload, paired.ALL, "--workload")
+    if options.rate and (unpaced := [name for name in workloads if name not in paired.PACED]):
+        raise UsageError(f"--rate works with {', '.join(paired.PACED)}, not {unpaced[0]}")
     errors: Counter[str] = Counter()
+    rounds = {}
     with sides_of(options) as sides:
-        rounds = [paired.one_round(sides, n, options, errors) for n in range(options.rounds)]
-    compared = paired.compare(rounds)
-    heads = ("figure", *sides, "ratio", "95% from", "to")
-    print(table(heads, [(paired.FIGURES[key], *one.values()) for key, one in compared.items()]))
-    paced = f" at {options.rate:,g} op/s" if options.rate else ""
+        for name in workloads:
+            its = argparse.Namespace(**vars(options) | {"workload": name})
+            rounds[name] = [paired.one_round(sides, n, its, errors) for n in range(options.rounds)]
+    figures = {name: paired.compare(each) for name, each in rounds.items()}
+    rows = [
+        (name, paired.FIGURES[key], *one.values())
+        for name, compared in figures.items()
+        for key, one in compared.items()
+    ]
+    print(table(("workload", "figure", *sides, "ratio", "95% from", "to"), rows))
+    paced = f"at {options.rate:,g} op/s; " if options.rate else ""
     print(
-        f"{options.workload}{paced}; {options.rounds} pairs of clusters, {options.slices} slices "
+        f"{paced}{options.rounds} pairs of clusters, {options.slices} slices "
         f"of {options.seconds:g} s; errors {dict(errors) or 'none'}; {machine_line()}"
     )
-    write(options, {"figures": {options.workload: compared}, "rounds": rounds, "errors": errors})
+    write(options, {"figures": figures, "rounds": rounds, "errors": errors})
     return 1 if errors else 0
 
 
@@ -111,4 +130,6 @@ def source_of(commit: str) -> Iterator[Path]:
 
 def importing(source: Path) -> dict[str, str]:
     """Return the environment that makes Python import raftlock from `source` and nowhere else."""
-    return {"PYTHONPATH": f"{source}{os.pathsep}{source / 'wire'}", "PYTHONSAFEPATH": "1"}
+    path = f"{source}{os.pathsep}{source / 'wire'}"
+    # Without cached bytecode, a commit's programs would start more slowly than the working tree's.
+    return {"PYTHONPATH": path, "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}

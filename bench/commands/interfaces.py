@@ -4,7 +4,10 @@ The sides of a row take turns, and each figure is the median of its rounds. Ever
 answers. A row that fails or runs out of time is reported, the others are still measured, and the exit
 code is 1. A missed target does not change the exit code.
 
-All rows take under ten minutes. They need wrk, Node.js and `make etcd go`.
+A figure in "us" is CPU time per request: of the leader's own process, of the gateway of the node that
+is asked, of all processes of the cluster, or of the load generator.
+
+All rows take about twelve minutes. They need wrk, Node.js and `make etcd go`.
 """
 
 import argparse

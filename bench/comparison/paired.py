@@ -8,17 +8,23 @@ new pair, and the confidence interval is taken over the rounds.
 import argparse
 import asyncio
 import contextlib
+import json
 import statistics
+import sys
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import cast
 
 import uvloop
 
 from bench.harness.cluster import LocalCluster, NotStarted, local_cluster, longest_stall_ms
-from bench.harness.process import CpuMeter, children, cpu_s, node_pids, peak_rss
+from bench.harness.process import CpuMeter, cpu_s, node_pids, peak_rss
 from bench.harness.recovery import RESTART_TIMEOUT_S, restart
+from bench.interfaces import processes, wrk
+from bench.interfaces.stage import Target
 from bench.loads import contention, turnover
 from bench.loads.closed_loop import PIPELINED, WORKLOADS, drive
 from bench.loads.idle import Holding, hold_renewed
@@ -46,7 +52,10 @@ RENEWED = {"renewed": False, "renewed-changing": True}
 """Whether each request differs from the previous one for the same leases."""
 PACED = (*WORKLOADS, "turnover")
 """The workloads that can also run as an open loop."""
-ALL = (*PACED, *TERMS, *MIXED, *RENEWED, "contended")
+PROGRAMS = ("http", "command", "tasks")
+"""The workloads whose load comes from another process."""
+ALL = (*PACED, *TERMS, *MIXED, *RENEWED, "contended", *PROGRAMS)
+CLIENT_TASKS = Path(__file__).with_name("client_tasks.py")
 TOKEN_ERROR = "a token did not increase"
 MISSING_PACKAGE = "If a baseline needs a package that is not installed here, use --python."
 type Sides = Mapping[str, Mapping[str, str]]
@@ -57,7 +66,14 @@ type Figures = dict[str, float]
 class Side:
     """One cluster of a pair, which is loaded one slice at a time."""
 
-    def __init__(self, cluster: LocalCluster, options: argparse.Namespace, errors: Counter[str]):
+    def __init__(
+        self,
+        cluster: LocalCluster,
+        settings: Mapping[str, str],
+        options: argparse.Namespace,
+        errors: Counter[str],
+    ):
+        self._settings = settings
         self._cluster, self._options, self._errors = cluster, options, errors
         self._held = turnover.HeldLocks(options.locks, ttl_s=options.ttl)
         self._renewed = Holding([])
@@ -67,9 +83,7 @@ class Side:
     async def fill(self) -> None:
         """Acquire the locks that the workload holds, if any."""
         workload, leader = self._options.workload, await find_leader(self._cluster.endpoints)
-        nodes = await node_pids(self._cluster.endpoints)
-        # A node's etcd gateway is part of its cost.
-        self._pids = [*nodes, *(child for pid in nodes for child in children(pid))]
+        self._pids = await node_pids(self._cluster.endpoints)
         if workload == "turnover":
             await turnover.fill(leader, self._held, self._errors)
         elif workload in RENEWED:
@@ -87,6 +101,8 @@ class Side:
         meter = CpuMeter(self._pids)
         if self._options.workload in RENEWED:
             return await self._renewals(meter)
+        if self._options.workload in PROGRAMS:
+            return await asyncio.to_thread(self._program)
         load = self._open_loop if self._options.rate else self._closed_loop
         load = {"turnover": self._turnover, "contended": self._contended}.get(
             self._options.workload, load
@@ -107,6 +123,28 @@ class Side:
         if seconds is None:
             raise BenchError(f"a restarted node did not catch up in {RESTART_TIMEOUT_S:g} s")
         return seconds
+
+    def _program(self) -> Figures:
+        name, seconds, target = self._options.workload, self._options.seconds, Target(self._cluster)
+        if name == "http":
+            sample = wrk.acquire(target, 1, seconds)
+            rate = sample["per_second"]
+            return {
+                "rate": rate,
+                "p50_ms": sample["ms"],
+                "cores": sample["cluster_us"] * rate / 1e6,
+            }
+        # These run the side's own client too.
+        environment = {**target.environment, **self._settings}
+        python = self._settings.get("PYTHON", sys.executable)
+        if name == "command":
+            command = [python, "-m", "raftlock.cli.main", "lock", "x", "--", "true"]
+            ms = processes.repeated(command, environment, seconds)["ms"]
+            return {"rate": 1e3 / ms, "p50_ms": ms}
+        with tempfile.TemporaryFile("w+") as out:
+            processes.run([python, str(CLIENT_TASKS), str(seconds)], environment, out)
+            out.seek(0)
+            return cast("Figures", json.load(out))
 
     async def _closed_loop(self, leader: str, meter: CpuMeter) -> Figures:
         name, seconds = self._options.workload, self._options.seconds
@@ -171,12 +209,10 @@ def figures(slices: list[Figures]) -> Figures:
     mean = {key: statistics.fmean(one[key] for one in slices) for key in slices[0]}
     if round(mean["rate"]) == 0:
         raise BenchError(EMPTY_SLICE)
-    return {
-        "operations_per_second": round(mean["rate"]),
-        "p50_ms": round(mean["p50_ms"], 3),
-        "p99_ms": round(mean["p99_ms"], 3),
-        "nodes_us_per_operation": round(mean["cores"] / mean["rate"] * 1e6, 3),
-    }
+    mean["operations_per_second"] = mean["rate"]
+    if "cores" in mean:
+        mean["nodes_us_per_operation"] = mean["cores"] / mean["rate"] * 1e6
+    return {key: round(mean[key], 3) for key in FIGURES if key in mean}
 
 
 def one_round(
@@ -187,9 +223,10 @@ def one_round(
     with contextlib.ExitStack() as stack:
         for name in list(sides)[:: -1 if number % 2 else 1]:
             try:
-                pair[name] = Side(stack.enter_context(local_cluster(sides[name])), options, errors)
+                cluster = stack.enter_context(local_cluster(sides[name]))
             except NotStarted as error:
                 raise BenchError(f"{name}: {error}\n{MISSING_PACKAGE}") from error
+            pair[name] = Side(cluster, sides[name], options, errors)
         found = uvloop.run(_measure(pair, options))
     return {name: found[name] for name in sides}
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from bench.etcd.go_client import Load, Result
 from bench.etcd.systems import Reference
-from bench.harness.process import CpuMeter, children
+from bench.harness.process import CpuMeter, children, own_cpu_s
 from bench.harness.servers import Running
 from bench.peers.warm_up import leader_of
 from bench.report.results import EMPTY_SLICE, BenchError
@@ -18,7 +18,8 @@ async def _metered(load: Load, running: Running, seconds: float | None) -> tuple
     A load with `seconds` is stopped after that long.
     """
     pids = [process.pid for process in running.servers.processes]
-    nodes, gateways = CpuMeter(pids), CpuMeter([one for pid in pids for one in children(pid)])
+    nodes = CpuMeter(pids, own_cpu_s)
+    gateways = CpuMeter([one for pid in pids for one in children(pid)])
     before_s = await load.read()
     try:
         with nodes, gateways:

@@ -1,10 +1,14 @@
-"""Memory, CPU time and status of node processes (Linux)."""
+"""Memory, CPU time and status of node processes (Linux).
+
+A process's figures include those of its descendants, because a node's gateway is part of its cost.
+"""
 
 import contextlib
 import os
 import shutil
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from raftlock.client import NodeStatus, Unavailable
@@ -27,7 +31,7 @@ def anonymous(pid: int) -> int:
 
 
 def peak_rss(pid: int) -> int:
-    """Return the peak resident set size in bytes."""
+    """Return the sum of the processes' peak resident set sizes in bytes."""
     return _memory(pid, "VmHWM")
 
 
@@ -40,10 +44,20 @@ def has_ended(pid: int) -> bool:
     return False
 
 
+def _of_children[T: (int, float)](pid: int, measure: Callable[[int], T]) -> list[T]:
+    found = []
+    for child in children(pid):
+        # It may have exited since it was listed.
+        with contextlib.suppress(OSError):
+            found.append(measure(child))
+    return found
+
+
 def _memory(pid: int, name: str) -> int:
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
         if line.startswith(f"{name}:"):
-            return int(line.split()[1]) * 1_024
+            own = int(line.split()[1]) * 1_024
+            return own + sum(_of_children(pid, lambda child: _memory(child, name)))
     raise ProcessLookupError(f"{pid} has no {name}: it is gone")
 
 
@@ -57,23 +71,41 @@ def available() -> int:
 
 def descriptors(pid: int) -> int:
     """Return the number of open file descriptors."""
-    return len(list(Path(f"/proc/{pid}/fd").iterdir()))
+    return len(list(Path(f"/proc/{pid}/fd").iterdir())) + sum(_of_children(pid, descriptors))
 
 
 def children(pid: int) -> list[int]:
     """Return the processes that any thread of a process has started."""
-    lists = Path(f"/proc/{pid}/task").glob("*/children")
-    return [int(child) for one in lists for child in one.read_text().split()]
+    found: list[int] = []
+    for one in Path(f"/proc/{pid}/task").glob("*/children"):
+        # The thread may have exited since it was listed.
+        with contextlib.suppress(OSError):
+            found += map(int, one.read_text().split())
+    return found
+
+
+def _stat_s(pid: int, field: int) -> float:
+    """Return a time from /proc/PID/stat, by the field's number in proc_pid_stat(5)."""
+    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[field - 3]) / TICKS
 
 
 def age_s(pid: int) -> float:
     """Return how long ago a process was started."""
-    started = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]) / TICKS
-    return float(Path("/proc/uptime").read_text().split()[0]) - started
+    return float(Path("/proc/uptime").read_text().split()[0]) - _stat_s(pid, 22)
 
 
 def cpu_s(pid: int) -> float:
-    """Return the CPU time of all threads of a process."""
+    """Return the CPU time of a process and its descendants, including those that have exited."""
+    return own_cpu_s(pid) + reaped_cpu_s(pid) + sum(_of_children(pid, cpu_s))
+
+
+def reaped_cpu_s(pid: int) -> float:
+    """Return the CPU time of the children that a process has waited for."""
+    return _stat_s(pid, 16) + _stat_s(pid, 17)
+
+
+def own_cpu_s(pid: int) -> float:
+    """Return the CPU time of all threads of a process, without its children."""
     # Python lacks clock_getcpuclockid(3), and /proc has a resolution of only 10 ms.
     return time.clock_gettime(~pid << 3 | CPUCLOCK_SCHED)
 
@@ -81,15 +113,15 @@ def cpu_s(pid: int) -> float:
 class CpuMeter:
     """Accumulates the CPU time that some processes use inside `with` blocks."""
 
-    def __init__(self, pids: list[int]) -> None:
-        self._pids = pids
+    def __init__(self, pids: list[int], clock: Callable[[int], float] = cpu_s) -> None:
+        self._pids, self._clock = pids, clock
         self.used_s = 0.0
 
     def __enter__(self) -> None:
-        self.used_s -= sum(map(cpu_s, self._pids))
+        self.used_s -= sum(map(self._clock, self._pids))
 
     def __exit__(self, *_: object) -> None:
-        self.used_s += sum(map(cpu_s, self._pids))
+        self.used_s += sum(map(self._clock, self._pids))
 
 
 async def statuses(endpoints: list[str]) -> dict[str, NodeStatus]:

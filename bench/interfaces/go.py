@@ -32,6 +32,10 @@ def mutexes(kind: type[Reference], clients: int) -> Side:
         result = uvloop.run(lock_and_unlock(system, running, "mutex", seconds, **sizes))
         if wrong := result["errors"] or system.violations:
             raise BenchError(f"{system.name}: {wrong}")
-        return {"per_second": result["per_second"], "ms": result["p50_ms"]}
+        return {
+            "per_second": result["per_second"],
+            "ms": result["p50_ms"],
+            "cluster_us": result["servers_us"],
+        }
 
     return lambda stage: partial(measure, *stage.get(_system, kind))

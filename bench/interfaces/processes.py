@@ -64,7 +64,8 @@ def _peak_rss(pid: int, exited: threading.Event) -> int:
     return peak
 
 
-def _repeated(command: Sequence[str], environment: Mapping[str, str], seconds: float) -> Sample:
+def repeated(command: Sequence[str], environment: Mapping[str, str], seconds: float) -> Sample:
+    """Run a program again and again for `seconds`, and return its median time."""
     took: list[float] = []
     while sum(took) < seconds:
         took.append(run(command, environment, None)["s"])
@@ -72,11 +73,11 @@ def _repeated(command: Sequence[str], environment: Mapping[str, str], seconds: f
 
 
 def lock_command(stage: Stage) -> Measure:
-    return partial(_repeated, raftlock("lock", "x", "--", "true"), stage.get(plain).environment)
+    return partial(repeated, raftlock("lock", "x", "--", "true"), stage.get(plain).environment)
 
 
 def bare_python(_stage: Stage) -> Measure:
-    return partial(_repeated, [sys.executable, "-c", "import asyncio"], os.environ)
+    return partial(repeated, [sys.executable, "-c", "import asyncio"], os.environ)
 
 
 def _once(target: Target, arguments: Sequence[str], count: Count, expected: int) -> Measure:

@@ -1,6 +1,7 @@
 """Every row of `bench interfaces`. The rows of a group share their clusters."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from bench.comparison.primitives import KINDS, crowded_name, few_name
 from bench.etcd.systems import Gateways, Reference
@@ -9,6 +10,7 @@ from bench.interfaces.calls import ALL, GATEWAY, JAVASCRIPT, OWN, Call, through
 from bench.interfaces.runner import Row, Side
 from bench.interfaces.stage import (
     BUSY,
+    CALLERS,
     FEW,
     RARE,
     Fixture,
@@ -26,6 +28,8 @@ from raftlock_wire.limits import CLAIMS_MAX
 RATE = "per_second"
 CALL_SHARE, LOOP_SHARE = 0.1, 0.4
 """Rows without a target take shorter samples."""
+WRK_SHARE = 2.0
+"""wrk's time includes opening its connections, so its samples are longer."""
 ONE_RUN = 0.0
 """The share of a row whose sample is one run of a command, however long that takes."""
 WITH_GATEWAYS = ("calls", "reads", "tls")
@@ -37,10 +41,8 @@ TERMS = {"shared": {"shared": True}, "semaphore": {"limit": KINDS["semaphore"][1
 def groups(sizes: Sizes) -> dict[str, list[Row]]:
     """Return the rows, those with targets first."""
     return {
-        "wrk": [
-            Row("http", "HTTP acquires, 64 connections", RATE,
-                {"raftlock": wrk.acquires(64), "etcd's JSON put": wrk.etcd_puts(64)}, target=2),
-        ],
+        # Each of these rows gets new clusters, without the locks and keys that the others leave.
+        **{row.name: [row] for row in _http()},
         "clients": _clients(),
         "table": _table(sizes),
         "audit": _audit(sizes),
@@ -49,9 +51,12 @@ def groups(sizes: Sizes) -> dict[str, list[Row]]:
         "crowds": _crowds(sizes),
         "loops": _loops(),
         "go": [
-            _loop(f"mutex-{count}", f"etcd's Go client, {clients} by Mutex",
-                  {"raftlock": go.mutexes(Gateways, count), "etcd": go.mutexes(Reference, count)})
-            for count, clients in ((1, "one client"), (64, "64 clients"))
+            Row(f"mutex-{count}", f"etcd's Go client, {clients} by Mutex", RATE,
+                {"raftlock": go.mutexes(Gateways, count), "etcd": go.mutexes(Reference, count)},
+                target=target, share=share)
+            for count, clients, target, share in (
+                (1, "one client", None, LOOP_SHARE), (64, "64 clients", 1.3, 1.0)
+            )
         ],
         "tls": _tls(),
     }  # fmt: skip
@@ -71,6 +76,25 @@ def _call(
 ) -> Row:
     sides = {interface: through(interface, call, cluster, keys=keys) for interface in interfaces}
     return Row(name, title, "ms", sides, compared=False, share=CALL_SHARE)
+
+
+def _http() -> list[Row]:
+    row, put = partial(Row, share=WRK_SHARE), "etcd's JSON put"
+    few, many = wrk.acquires(64), wrk.acquires(CALLERS)
+    return [
+        row("http", "HTTP acquires with JWTs, 64 connections", RATE,
+            {"raftlock": few, put: wrk.etcd_puts(64)}, target=1.5),
+        row("http-512", "HTTP acquires with JWTs, 512 connections", RATE,
+            {"raftlock": many, put: wrk.etcd_puts(CALLERS)}, target=2),
+        row("http-keyed", "With an `Idempotency-Key`, 64 connections", RATE,
+            {"keyed": wrk.acquires(64, keyed=True), "unkeyed": few}, target=0.8),
+        row("http-keyed-512", "With an `Idempotency-Key`, 512 connections", RATE,
+            {"keyed": wrk.acquires(CALLERS, keyed=True), "unkeyed": many}, target=0.8),
+        row("http-cpu", "The leader's CPU time for an HTTP acquire, 512 connections", "leader_us",
+            {"HTTP": many, "pipelined": wrk.pipelined_acquires}, target=1.5),
+        row("follower", "HTTP acquires on a follower's port, 512 connections", RATE,
+            {"follower": wrk.acquires(CALLERS, follower=True), "leader": many}),
+    ]  # fmt: skip
 
 
 def _clients() -> list[Row]:
@@ -177,7 +201,7 @@ def _loops() -> list[Row]:
 
 
 def _tls() -> list[Row]:
-    loads = {
+    loads: dict[str, tuple[str, Callable[[int, Fixture[Target]], Side], int, float]] = {
         # wrk's time includes its handshakes, so it gets longer.
         "http": ("HTTP acquires, 64 connections", wrk.acquires, 64, 3.0),
         "tasks": ("`AsyncClient`, 200 tasks", loops.tasks, 200, LOOP_SHARE),

@@ -1,6 +1,8 @@
 """The servers and data that rows need, each set up when a row first asks for it."""
 
 import contextlib
+import http.client
+import json
 import os
 import ssl
 import tempfile
@@ -12,8 +14,10 @@ from itertools import batched
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import jwt
 import trustme
 import uvloop
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from bench.comparison import primitives
 from bench.harness.cluster import ETCD_GATEWAYS, LocalCluster, local_cluster
@@ -21,7 +25,7 @@ from bench.harness.servers import Running
 from bench.loads.claims import BATCH, EXCLUSIVE, connected
 from bench.peers.etcd import Etcd
 from bench.peers.warm_up import fresh_servers, leader_of
-from bench.report.results import BenchError
+from bench.report.results import BenchError, expect
 from raftlock.loadgen.load import find_leader
 from raftlock.replica.access.authorization import digest_of
 from raftlock.server.config.access_file import new_key
@@ -33,6 +37,8 @@ RARE, BUSY = "rare", "busy"
 FEW = primitives.FEW
 AUDIT_DELAY_S = 1.5
 """A record can be read within a second of its command."""
+CALLERS = 512
+"""The number of principals that have a JWT."""
 
 type Fixture[T] = Callable[[Stage], Iterator[T]]
 """A generator that sets something up, yields it once, and cleans up."""
@@ -73,6 +79,7 @@ class Target:
     cluster: LocalCluster
     ca_file: str | None = None
     access_key: str | None = None
+    jwts: tuple[str, ...] = ()
     leader: str = field(init=False)
     """The client address of the node that led when the cluster was new."""
 
@@ -136,6 +143,30 @@ def secure(stage: Stage, quotas: str = "") -> Iterator[Target]:
     settings = {f"RAFTLOCK_{name}": str(file) for name, file in files.items()}
     with local_cluster(stage.settings | settings) as cluster:
         yield Target(cluster, str(files["TLS_CA"]), key)
+
+
+def with_jwts(stage: Stage) -> Iterator[Target]:
+    """Run a cluster without TLS that requires a JWT, and sign one for each of CALLERS subjects."""
+    key, folder = rsa.generate_private_key(65_537, 2_048), stage.get(scratch)
+    public = jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key(), as_dict=True)
+    (folder / "jwks.json").write_text(json.dumps({"keys": [public]}))
+    claims = {"iss": "https://login.test", "aud": "raftlock", "exp": int(time.time()) + 86_400}
+    (access := folder / "jwt.toml").write_text(
+        f'[[jwt]]\nissuer = "{claims["iss"]}"\naudience = "{claims["aud"]}"\njwks = "jwks.json"\n'
+        '[[allow]]\nwho = ["jwt:*"]\nmay = ["lock"]\n'
+    )
+    jwts = tuple(jwt.encode(claims | {"sub": f"caller-{n}"}, key, "RS256") for n in range(CALLERS))
+    with local_cluster(stage.settings | {"RAFTLOCK_ACCESS": str(access)}) as cluster:
+        target = Target(cluster, jwts=jwts)
+        # A node verifies a token once. A busy one would refuse some if all were new at the same time.
+        for address in map(cluster.http_address, cluster.endpoints):
+            with contextlib.closing(http.client.HTTPConnection(address)) as connection:
+                for token in jwts:
+                    headers = {"Authorization": f"Bearer {token}"}
+                    connection.request("GET", "/api/v1/locks/free?stale=true", headers=headers)
+                    (response := connection.getresponse()).read()
+                    expect(response.status, 404, "the status of a read with a JWT")
+        yield target
 
 
 def crowded(stage: Stage) -> Iterator[Target]:

@@ -127,8 +127,8 @@ class Batches(LeanConnection):
 
 
 @contextlib.asynccontextmanager
-async def connected(endpoint: str) -> AsyncIterator[Batches]:
-    (connection,) = await open_all(endpoint, lambda _: Batches(), 1)
+async def connected(endpoint: str, access_key: str | None = None) -> AsyncIterator[Batches]:
+    (connection,) = await open_all(endpoint, lambda _: Batches(), 1, None, access_key)
     with contextlib.closing(connection):
         yield connection
 

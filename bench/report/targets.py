@@ -5,8 +5,15 @@ from typing import Any
 
 from bench.report.table import cell
 
-UNITS = {"per_second": "/s", "ms": " ms", "s": " s", "cpu_s": " s of CPU", "peak_mb": " MB"}
-"""The figures that a sample can have. Only a rate is better when it is higher."""
+UNITS = {
+    "per_second": "/s",
+    "ms": " ms",
+    "s": " s",
+    "cpu_s": " s of CPU",
+    "peak_mb": " MB",
+    **{f"{who}_us": f" us {who}" for who in ("leader", "gateway", "cluster", "wrk")},
+}
+"""The figures that a sample can have; "us" is CPU time per request. Only a rate is better when it is higher."""
 TIMES = "\N{MULTIPLICATION SIGN}"
 
 type Result = Mapping[str, Any]
