@@ -227,6 +227,11 @@ class LoneNode:
         assert up_to == revision
         return [*found, f"floor {floor}", *(f"event {event!r}" for event in events)]
 
+    def keyed(self) -> list[str]:
+        """Return the answers to retries of the keyed acquires."""
+        asked = [one for prefix in ("order", "job") for one in _keyed_acquires(prefix).items()]
+        return [f"{name} {self.ask(Op.ACQUIRE_KEYED, *fields)[1:]!r}" for name, fields in asked]
+
     def close(self) -> None:
         """Stop in good order: nothing that was applied is missing from the audit."""
         self.replica.stop()
@@ -293,7 +298,12 @@ def copy_of(data: Path, to: Path) -> Path:
     return Path(shutil.copytree(data, to / "data"))
 
 
-VIEWS = {"locks": LoneNode.locks, "claims": LoneNode.claims, "keys": LoneNode.keys}
+VIEWS = {
+    "locks": LoneNode.locks,
+    "claims": LoneNode.claims,
+    "keys": LoneNode.keys,
+    "keyed": LoneNode.keyed,
+}
 """A golden directory has a text file for each of these that its build had."""
 
 
@@ -386,6 +396,30 @@ def _claim(node: LoneNode, prefix: str) -> None:
     assert list(node.replica.table.waiters(x)) == [], "the leader has ended the deadlock"
 
 
+def _keyed_acquires(prefix: str) -> dict[str, tuple[Any, ...]]:
+    """Return the fields of keyed acquires, by what becomes of each."""
+    one, two, three = ((f"{prefix}/keyed {number}", 1, 1) for number in range(3))
+    asked = {
+        "granted": ([one], 0),
+        "shared": ([(two[0], 1, 0), (f"{prefix}/keyed too", 2, 3)], DAY_MS),
+        "ended": ([three], 0),
+        "refused": ([(f"{prefix}/keyed free", 1, 1), one], 0),
+        "waits": ([one], DAY_MS),
+    }
+    return {
+        f"{prefix} {name}": (f"{prefix} {name}".encode().ljust(16), claims, name, DAY_MS, wait_ms, {"k": "v"})
+        for name, (claims, wait_ms) in asked.items()
+    }  # fmt: skip
+
+
+def _use_keyed(node: LoneNode, prefix: str) -> None:
+    """Send the keyed acquires, or repeat them."""
+    for name, fields in _keyed_acquires(prefix).items():
+        answer = node.ask(Op.ACQUIRE_KEYED, *fields)
+        if name.endswith("ended") and answer[1] == Status.OK:
+            node.ask(Op.RELEASE, fields[1][0][0], answer[4])
+
+
 def _depend_on_version(node: LoneNode, prefix: str) -> None:
     """Do what versions 10 and 11 apply differently, without asserting how."""
     nonces = [f"{prefix} version {i}".encode().ljust(16) for i in range(3)]
@@ -416,6 +450,7 @@ def _work(node: LoneNode, prefix: str) -> int:
     _use_keys(node, prefix)
     _claim(node, prefix)
     _depend_on_version(node, prefix)
+    _use_keyed(node, prefix)
     nonces = [(prefix.encode() + bytes([i])).ljust(16) for i in range(4)]
     sessions = [node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces]
     for i in range(200):
@@ -449,6 +484,8 @@ def write(path: Path) -> LoneNode:
     session = node.ask(Op.OPEN_SESSION, bytes(16), 300_000)[3]
     for i in range(400):
         node.ask(Op.ACQUIRE, session, 0, i + 1, f"idle:{i}", "owner", 86_400_000, 0, None)
+    # The log after the snapshot forgets this key.
+    node.ask(Op.ACQUIRE_KEYED, b"forgotten".ljust(16), [("once", 1, 1)], "owner", DAY_MS, 0, None)
     _work(node, "order")
     node.replica.leadership.batcher.command(SetSettings(0, {"waiters_per_resource_max": 7}))
     learner = Member(NodeId(3), "3" * 32, "192.0.2.3:7411", "192.0.2.3:7401", learner=True)
@@ -470,6 +507,8 @@ def write(path: Path) -> LoneNode:
         )
         if i % 4:
             node.ask(Op.RELEASE, "pool", reader[4])
+        else:
+            _use_keyed(node, "order")
     node.close()
     # A second start: another term and vote, and whole audit segments that a replay of the log must reproduce.
     again = LoneNode(path, now_us=node.now_us, snapshot_log_size=64 << 20)
@@ -477,6 +516,10 @@ def write(path: Path) -> LoneNode:
     session = _work(again, "job")
     for i in range(120):
         again.ask(Op.ACQUIRE, session, 100 + i, 1, f"late:{i}", "owner", 86_400_000, 0, None)
+    while again.replica.table.keyed.get(b"forgotten".ljust(16)):
+        for prefix in ("order", "job"):
+            _use_keyed(again, prefix)
+        again.run(1_000)
     again.close()
     (path / LOCK_NAME).unlink(missing_ok=True)
     return node

@@ -37,6 +37,7 @@ from tests.storage.golden_run import (
 RELEASES = sorted(path.name for path in GOLDEN.iterdir())
 WITH_CLAIMS = [name for name in RELEASES if (GOLDEN / name / "claims.txt").exists()]
 WITH_KEYS = [name for name in RELEASES if (GOLDEN / name / "keys.txt").exists()]
+WITH_KEYED = [name for name in RELEASES if (GOLDEN / name / "keyed.txt").exists()]
 
 
 def expected(release: str) -> dict[str, Any]:
@@ -52,6 +53,7 @@ def test_each_release_has_a_golden_directory() -> None:
     assert expected("version-6")["increments"] > 0
     assert 8 in [expected(name)["opens_to"]["version"] for name in WITH_CLAIMS]
     assert {9, 10, 11} <= {expected(name)["opens_to"]["version"] for name in WITH_KEYS}
+    assert 12 in [expected(name)["opens_to"]["version"] for name in WITH_KEYED]
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -89,6 +91,27 @@ def test_a_gateway_sees_the_same_keys_leases_and_events(release, tmp_path):
     keys = shown(copy_of(GOLDEN / release / "data", tmp_path), "keys")
 
     assert keys == (GOLDEN / release / "keys.txt").read_text().splitlines()
+
+
+@pytest.mark.parametrize("release", WITH_KEYED)
+def test_a_gateway_gets_the_same_outcomes_for_its_idempotency_keys(release, tmp_path):
+    """Those of "order" and their waiter come from the snapshot, and those of "job" from the log."""
+    node = LoneNode(copy_of(GOLDEN / release / "data", tmp_path))
+    saved = {nonce.strip() for nonce in node.replica.table.keyed.by_nonce}
+    waiters = [waiter.owner for waiter in node.replica.table.waiters("order/keyed 0")]
+    node.lead()
+    answers, is_forgotten = node.keyed(), not node.replica.table.keyed.get(b"forgotten".ljust(16))
+    node.close()
+
+    assert answers == (GOLDEN / release / "keyed.txt").read_text().splitlines()
+    assert saved == {
+        b"forgotten",
+        b"order granted",
+        b"order shared",
+        b"order ended",
+        b"order refused",
+    }
+    assert (waiters, is_forgotten) == (["waits"], True)
 
 
 def audited(release, tmp_path):
