@@ -9,7 +9,7 @@ import pytest
 TESTS = Path(__file__).resolve().parents[1]
 RULES = (
     *(f"L{i}" for i in range(1, 12)),
-    *(f"R{i}" for i in range(1, 10)),
+    *(f"R{i}" for i in range(1, 11)),
     *("T1", "T2"),
     *(f"P{i}" for i in range(1, 8)),
     *("S1", "S2", "S3", "S4"),

@@ -8,7 +8,7 @@ from raftlock.telemetry.histogram import DURATION_US, Histogram
 from raftlock_wire import quotas
 from raftlock_wire.answers import Answer, BadRequest, Forbidden, NoQuorum, Overloaded, QuotaExceeded
 from raftlock_wire.messages import Op
-from raftlock_wire.requests import Acquire, Release
+from raftlock_wire.requests import Acquire, AcquireKeyed, Claim, Release
 from raftlock_wire.status import Status
 
 ACQUIRE = Acquire(1, 1, 0, 1, "r", "o", 1_000, 0, None)
@@ -25,6 +25,17 @@ def test_bulk_counting_matches_per_answer_counting(acquires: int, releases: int)
     slow.group(requests, [Answer(id=1)] * len(requests))
 
     assert quick.operations == slow.operations
+
+
+def test_a_keyed_acquire_counts_as_an_acquire() -> None:
+    keyed, plain = Counters(), Counters()
+
+    keyed.group(
+        [AcquireKeyed(1, bytes(16), (Claim("r", 1, 1),), "o", 1_000, 0, None)], [Answer(id=1)]
+    )
+    plain.group([ACQUIRE], [Answer(id=1)])
+
+    assert keyed.operations == plain.operations
 
 
 def test_operations_are_named_by_operation_and_status() -> None:

@@ -56,6 +56,15 @@ def test_every_answer_of_the_vectors_has_a_record_for_all_its_elements(vector):
         assert elements(read_answer(code, longer))[: len(message)] == message
 
 
+def test_the_answers_to_keyed_acquires_say_what_a_gateway_needs():
+    replies = [one.values[0] for one in vectors("link") if "to: keyed" in one.id]
+    messages = [message for vector in replies for message in vector["payload"][1:]]
+    granted, held, queued, repeated, *_ = (read_answer(Op.ACQUIRE_KEYED, one) for one in messages)
+
+    assert (granted.repeated, repeated.repeated, repeated.token) == (False, True, granted.token)
+    assert (held.resource, queued.session) == ("order:2", 2)
+
+
 def optional_of(answer):
     optional = {answers.NotHeld: (FORCING,), answers.Overloaded: (1,), answers.MemberList: ((),)}
     return optional.get(type(answer), ())

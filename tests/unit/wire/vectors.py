@@ -121,7 +121,7 @@ def session() -> list[Vector]:
 
 def link() -> list[Vector]:
     """Record a gateway's link, and then the frames that end one."""
-    served = Served(version=11)
+    served = Served(version=12)
     served.until_served()
     connection = served.connect(principal="gateway", may_link=True)
     found: list[Vector] = []
@@ -154,6 +154,14 @@ def link() -> list[Vector]:
     send("the holder releases, and an event tells the waiter", [ann], [(Op.RELEASE, 7, *grant)])
     report = (Op.REPORT_REFUSAL, 8, "access_key", "the API key is not in the access file")
     send("the gateway reports a refused credential", [("", "192.0.2.9:50003")], [report])
+    first, second, third = (bytes([number]) * 16 for number in (1, 2, 3))
+    keyed = [
+        (Op.ACQUIRE_KEYED, 9, first, [("order:2", 1, 1)], "me", 10_000, 0, {"job": "7"}),
+        (Op.ACQUIRE_KEYED, 10, second, [("order:2", 1, 0)], "you", 10_000, 0, None),
+        (Op.ACQUIRE_KEYED, 11, third, [("order:2", 1, 1)], "you", 10_000, 5_000, None),
+    ]
+    send("keyed acquires are granted, refused and queued", [ann, bob, bob], keyed)
+    send("keyed acquires are repeated", [ann, bob, bob], keyed)
     for name, payload in samples.bad_link_frames().items():
         connection = served.connect(may_link=True)
         served.ask(connection, *samples.USUAL[Op.LINK])
