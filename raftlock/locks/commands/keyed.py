@@ -126,9 +126,8 @@ def _answer(state: State, request: AcquireKeyed, recorded: KeyedOutcome) -> Answ
 
 
 def _as_acquire_of(session: Session, request: AcquireKeyed) -> AcquireClaims:
-    key = session.session_id, request.slot, request.n
-    terms = request.owner, request.ttl_ms, request.wait_ms, request.metadata
-    return AcquireClaims(request.id, *key, request.claims, *terms, ())
+    terms = request.claims, request.owner, request.ttl_ms, request.wait_ms, request.metadata, ()
+    return AcquireClaims(request.id, session.session_id, request.slot, request.n, *terms)
 
 
 def _extended(answer: Answer, session_id: int) -> Answer:

@@ -8,10 +8,13 @@ from raftlock.locks import VERSIONS
 from raftlock.locks.store import keyed
 from raftlock.server.config.access_file import access_of
 from raftlock_wire import quotas
+from raftlock_wire.codec import pack
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import RELEASE, Nodes, commands_of, fail_over
 from tests.unit.replica.tenants.test_quotas import limit, over
+from tests.unit.replica.test_shard_refusals import FOREIGN, OWN, shard_zero
+from tests.unit.wire.served import messages
 
 DAY_MS = 86_400_000
 ids = itertools.count(10)
@@ -102,6 +105,17 @@ def test_every_name_of_a_keyed_acquire_needs_the_right_to_lock():
 
     assert gateway.ask(1, "ann/a", "bob/a")[:2] == (Status.FORBIDDEN, False)
     assert gateway.ask(1, "ann/a", "ann/b")[0] == Status.OK
+
+
+@pytest.mark.parametrize(("names", "field"), [([FOREIGN], "resource"), ([OWN, FOREIGN], "claims")])
+def test_a_shard_refuses_the_names_of_another(names, field):
+    served, _, _ = shard_zero(joined=True)
+    link = served.connect(served.until_served(), may_link=True)
+    served.ask(link, Op.LINK, 1, 1, 1, None, None, "", False)
+
+    (answer,) = messages(served.send(link, pack([[("ann", "host")], [request(1, *names)]])))
+
+    assert answer[1:4] == (Status.BAD_REQUEST, False, field)
 
 
 @pytest.mark.parametrize("repeats", [False, True])
