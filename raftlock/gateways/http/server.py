@@ -170,6 +170,9 @@ class HttpServer:
                 request.keep_alive = False
             if response is not None and not request.status:
                 request.respond(response)
+            elif response is not None:
+                # A stream has failed halfway, which only closing the connection can tell the client.
+                request.status = response.status
         except asyncio.CancelledError:
             request.status = CALLER_LEFT
             raise

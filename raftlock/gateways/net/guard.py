@@ -85,6 +85,7 @@ class Guards:
 
     def forget(self, guard: Guard) -> None:
         """Stop counting a connection."""
+        guard.is_forgotten, guard.on_deadline = True, None
         self._open.discard(guard)
         self.evictable.pop(guard, None)
         self._limit.http_connections = len(self._open)
@@ -106,7 +107,7 @@ class Guard(asyncio.Protocol, Proxied):
         self.on_deadline: Callable[[], None] | None = None
         self._due_s = self._fires_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._is_lost = False
+        self.is_forgotten = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Admit the connection and start the header timeout, or abort it."""
@@ -139,7 +140,6 @@ class Guard(asyncio.Protocol, Proxied):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
-        self._is_lost, self.on_deadline = True, None
         if self._timer is not None:
             self._timer.cancel()
         self._guards.forget(self)
@@ -155,7 +155,7 @@ class Guard(asyncio.Protocol, Proxied):
 
     def may_evict(self) -> None:
         """Let the connection be evicted again."""
-        if not self._is_lost:
+        if not self.is_forgotten:
             self._guards.evictable[self] = None
 
     def expect_headers(self) -> None:
@@ -171,7 +171,7 @@ class Guard(asyncio.Protocol, Proxied):
 
     def set_deadline(self, after_s: float, then: Callable[[], None]) -> None:
         """Call `then` after this time, unless `on_deadline` is cleared or replaced first."""
-        if self._is_lost:
+        if self.is_forgotten:
             return
         self.on_deadline, self._due_s = then, self._loop.time() + after_s
         # A timer costs several microseconds. So it is left running when the deadline is cleared or moves later.
