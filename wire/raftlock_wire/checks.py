@@ -1,7 +1,7 @@
 """The fields of each client request and their ranges, as one table.
 
-Clients and servers share this module, so it does not use msgspec. It words every BAD_REQUEST: a
-server comes here for whatever its typed decoder (`requests`) refuses or cannot express.
+It words every BAD_REQUEST: a server comes here for whatever its typed decoder (`requests`) refuses or
+cannot express. The table is not derived from those types, because clients start faster without them.
 """
 
 from collections.abc import Callable

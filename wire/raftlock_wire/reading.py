@@ -215,6 +215,7 @@ ANSWERS: dict[int, dict[int, Reader]] = {
     Op.DESCRIBE: _ok(answers.DescriptionWithKeys),
     Op.AUDIT_READ: _ok(answers.AuditPage),
     Op.NODE_STATUS: _ok(answers.NamedValues),
+    Op.NODE_DETAILS: _ok(answers.Details),
     Op.SETTINGS: _ok(answers.NamedValues),
     Op.IDENTIFY_NODE: _ok(answers.NamedValues),
     Op.MEMBERS: {Status.OK: either(answers.MembersAndActivity, answers.MemberList, _activity)},

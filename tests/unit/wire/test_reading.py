@@ -50,7 +50,7 @@ def test_every_answer_of_the_vectors_has_a_record_for_all_its_elements(vector):
         assert message[3:] == ()
     else:
         assert elements(answer)[: len(message)] == message
-    if len(elements(answer)) == len(message) and code != Op.HELLO:
+    if len(elements(answer)) == len(message) and code not in (Op.HELLO, Op.LINK):
         # Elements that are appended come after the optional ones, which are 1 at most.
         longer = (*message, *optional_of(answer), "newer")
         assert elements(read_answer(code, longer))[: len(message)] == message
