@@ -186,13 +186,14 @@ def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
     return value
 
 
-def reason(value: str) -> None:
-    """Check the reason that an administrative request records in the audit log."""
+def reason(value: str) -> str:
+    """Return a valid reason, which an administrative request records in the audit log."""
     if not isinstance(value, str):
         raise ValueError(f"reason: {value!r} is not a string")
     utf8("reason", value)
     if not 1 <= len(value.encode()) <= limits.REASON_SIZE_MAX:
         raise ValueError(f"reason: must be 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8")
+    return value
 
 
 def access_key(value: str | None) -> str | None:

@@ -76,7 +76,7 @@ async def _read_pages(client: AsyncClient, on_progress: OnProgress) -> Contents:
     keys: list[tuple[Any, ...]] = []
     cursor = ""
     while True:
-        page = await client._request(BackupPage, Op.BACKUP, cursor)
+        page = await client._dispatcher.request(BackupPage, Op.BACKUP, cursor)
         keys += page.keys
         on_progress(page.done, page.total)
         if not (cursor := page.cursor):

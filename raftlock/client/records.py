@@ -1,6 +1,5 @@
 """Audit log queries: the filter, its request, and a page of results."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -66,20 +65,20 @@ class AuditPage:
     """The matching records, in log order. A page can be empty without being the last."""
 
 
-def audit_request(
-    question: AuditQuestion, *, from_index: int = 1, from_position: int = 0, limit: int
-) -> Callable[[int], tuple[Any, ...]]:
-    """Return a builder of the AUDIT_READ request. Raise ValueError or BadField if it is invalid."""
-    rest: tuple[Any, ...] = (
+def audit_fields(
+    question: AuditQuestion, from_index: int, from_position: int, limit: int
+) -> tuple[Any, ...]:
+    """Return the fields of an AUDIT_READ. Raise ValueError or BadField if they are invalid."""
+    fields: tuple[Any, ...] = (
         from_index, from_position, question.resource, question.prefix, question.owner, question.token,
         question.operation, _microseconds("since", question.since), _microseconds("until", question.until), limit,
     )  # fmt: skip
-    rest = tuple(map(arguments.plain, rest))
-    check_request((int(Op.AUDIT_READ), 1, *rest))
+    fields = tuple(map(arguments.plain, fields))
+    check_request((int(Op.AUDIT_READ), 1, *fields))
     since, until = question.since, question.until
     if since is not None and until is not None and until.timestamp() <= since.timestamp():
         raise ValueError(f"until: {until} is not later than since, {since}")
-    return lambda request_id: (int(Op.AUDIT_READ), request_id, *rest)
+    return fields
 
 
 def audit_page(page: answers.AuditPage) -> AuditPage:

@@ -4,6 +4,9 @@ import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
 
+from msgspec import convert
+from msgspec.structs import asdict
+
 from raftlock.client.errors import Forcing
 from raftlock.client.locking.terms import Claim, claim_of
 from raftlock_wire import answers
@@ -120,13 +123,15 @@ def lock_info(info: answers.LockInfo) -> LockInfo:
         names, offer = info.names, info.offer
     else:
         claim, names, offer = None, 1, info.state == GrantState.OFFERED
-    return LockInfo(
-        resource=info.resource, state=GrantState(info.state), token=info.token, rev=info.rev,
-        owner=info.owner, session=info.session, ttl=info.ttl_ms / 1_000 or None,
-        since=info.since_wall_us / 1e6, principal=info.principal, address=info.address,
-        metadata=info.metadata or {}, waiters=info.waiters, expires_in=_seconds(info.expires_in_ms),
-        claim=claim, names=names, offer=offer,
-    )  # fmt: skip
+    found = {
+        "resource": info.resource, "state": info.state, "token": info.token, "rev": info.rev,
+        "owner": info.owner, "session": info.session, "ttl": info.ttl_ms / 1_000 or None,
+        "since": info.since_wall_us / 1e6, "principal": info.principal, "address": info.address,
+        "metadata": info.metadata or {}, "waiters": info.waiters, "claim": claim, "names": names,
+        "expires_in": _seconds(info.expires_in_ms), "offer": offer,
+    }  # fmt: skip
+    # This fills a frozen dataclass faster than its constructor does.
+    return convert(found, LockInfo)
 
 
 def _seconds(time_ms: int | None) -> float | None:
@@ -185,19 +190,11 @@ class Members:
 
 def members_info(listed: answers.MemberList) -> Members:
     """Convert the answer to MEMBERS."""
-    members = tuple(
-        MemberInfo(
-            node_id=member.node_id,
-            incarnation=member.incarnation,
-            peer_address=member.peer_address,
-            client_address=member.client_address,
-            voter=member.voter,
-            behind=member.behind,
-            heard=_seconds(member.heard_ms),
-        )
-        for member in listed.members
-    )
-    return Members(cluster_id=listed.cluster_id, settled=listed.settled, members=members)
+    members = []
+    for member in map(asdict, listed.members):
+        heard = _seconds(member.pop("heard_ms"))
+        members.append(MemberInfo(**member, heard=heard))
+    return Members(cluster_id=listed.cluster_id, settled=listed.settled, members=tuple(members))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

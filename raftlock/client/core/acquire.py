@@ -14,26 +14,8 @@ from raftlock.client.core.results import AcquireResult, check_taken, deadlocked
 from raftlock.client.core.retry import NOT_ALLOWED, Call, Calls, Request, failure, rejection
 from raftlock.client.core.session import SessionView, WaitEvent
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal_of
-from raftlock_wire.answers import (
-    Answer,
-    BadRequest,
-    ClaimHeld,
-    Deadlocked,
-    DeadlockEvent,
-    Description,
-    Granted,
-    GrantOver,
-    Held,
-    LeaseNotHeld,
-    LeaseState,
-    LockFound,
-    LockInfo,
-    Overloaded,
-    Queued,
-    Renewed,
-    TimeoutEvent,
-    WaitOver,
-)
+from raftlock_wire import answers
+from raftlock_wire.answers import Answer
 from raftlock_wire.limits import CLAIM_LIMIT_MAX, LIST_PAGE_MAX
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.shards import explained
@@ -69,7 +51,14 @@ class _State(Enum):
 
 
 _RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
-_Outcome = Granted | Queued | Held | GrantOver | WaitOver | Deadlocked
+_Outcome = (
+    answers.Granted
+    | answers.Queued
+    | answers.Held
+    | answers.GrantOver
+    | answers.WaitOver
+    | answers.Deadlocked
+)
 """The answers that tell what has become of the key. Each has the session's event count."""
 
 
@@ -165,9 +154,9 @@ class Acquire:
         """Handle an OFFERED, TIMEOUT or DEADLOCK event for this key."""
         if self._state not in (_State.REQUESTING, _State.QUEUED):
             return
-        if isinstance(event, TimeoutEvent):
+        if isinstance(event, answers.TimeoutEvent):
             self._finish(AcquireResult(status=Status.TIMEOUT))
-        elif isinstance(event, DeadlockEvent):
+        elif isinstance(event, answers.DeadlockEvent):
             self._finish(deadlocked(event.cycle))
         elif event.held and not self._is_outdated(event.count):
             # `held`: a short wait has ended in a grant, so this is a late OK (L10).
@@ -228,7 +217,7 @@ class Acquire:
         status = Status(answer.status)
         if status in _RETRY or not (status.known or answer.final):
             self._refusal = status.name
-            if isinstance(answer, Overloaded):
+            if isinstance(answer, answers.Overloaded):
                 self._refusal += f" ({explained(answer.reason)})"
                 self._overloaded = (answer.reason, answer.retry_after_ms / 1_000)
             return False
@@ -240,30 +229,30 @@ class Acquire:
     def _decided(self, call: Call, answer: _Outcome) -> bool:
         """Act on what has become of the key. Return whether the call is over."""
         match answer:
-            case Granted() if answer.status == Status.OFFERED:
+            case answers.Granted() if answer.status == Status.OFFERED:
                 self._accept_offer(answer.token, self.client.now_us)
-            case Granted():
+            case answers.Granted():
                 if self._is_outdated(answer.count):
                     return False
                 self._granted(answer.token, answer.rev)
-            case Queued():
+            case answers.Queued():
                 self._state = _State.QUEUED
                 self.client.calls.park(call)
                 return False
-            case Held():
+            case answers.Held():
                 self._finish(self._held(answer))
-            case Deadlocked():
+            case answers.Deadlocked():
                 self._finish(deadlocked(answer.cycle))
-            case GrantOver(status=Status.ENDING):
+            case answers.GrantOver(status=Status.ENDING):
                 self._cancel(AcquireResult(status=Status.ENDING), self.client.now_us)
             case _:
                 self._finish(AcquireResult(status=Status(answer.status)))
         return True
 
-    def _held(self, answer: Held) -> AcquireResult:
+    def _held(self, answer: answers.Held) -> AcquireResult:
         return AcquireResult(
             status=Status.HELD,
-            resource=answer.resource if isinstance(answer, ClaimHeld) else self.resource,
+            resource=answer.resource if isinstance(answer, answers.ClaimHeld) else self.resource,
             holder=answer.owner,
             holder_token=answer.token,
             held_since_wall_us=answer.since_wall_us,
@@ -289,7 +278,11 @@ class Acquire:
             self._make_handle(token, rev, deadline_us, next_renew_us)
 
     def _refused(self, call: Call, answer: Answer) -> bool:
-        if not answer.final and isinstance(answer, BadRequest) and answer.field == "session":
+        if (
+            not answer.final
+            and isinstance(answer, answers.BadRequest)
+            and answer.field == "session"
+        ):
             # The session is not attached to this connection. Attach it, then retry.
             self.client.attach_again(self.session)
             return False
@@ -344,18 +337,18 @@ class Acquire:
         )
 
     def _offer_renewed(self, token: int, _call: Call, answer: Answer, sent_us: int) -> bool:
-        match answer.items[0] if isinstance(answer, Renewed) else None:
-            case LeaseState(status=Status.OK) as lease:
+        match answer.items[0] if isinstance(answer, answers.Renewed) else None:
+            case answers.LeaseState(status=Status.OK) as lease:
                 return self._offer_accepted(token, lease, sent_us)
-            case LeaseState(status=Status.ENDING):
+            case answers.LeaseState(status=Status.ENDING):
                 self._cancel(AcquireResult(status=Status.ENDING), self.client.now_us)
-            case LeaseNotHeld():
+            case answers.LeaseNotHeld():
                 self._finish(AcquireResult(status=Status.NOT_HELD))
             case _:
                 return False
         return True
 
-    def _offer_accepted(self, token: int, lease: LeaseState, sent_us: int) -> bool:
+    def _offer_accepted(self, token: int, lease: answers.LeaseState, sent_us: int) -> bool:
         """Create the handle. Return False if the lease must be renewed again first."""
         self.session.hi = max(self.session.hi, lease.count or 0)
         if self._is_outdated(lease.count or 0):
@@ -435,11 +428,11 @@ class Acquire:
                 return True
             if not answer.final:
                 return False
-            infos: Sequence[LockInfo] = ()
+            infos: Sequence[answers.LockInfo] = ()
             following = ""
-            if isinstance(answer, Description):
+            if isinstance(answer, answers.Description):
                 infos, following = answer.locks, answer.cursor
-            elif isinstance(answer, LockFound) and answer.lock is not None:
+            elif isinstance(answer, answers.LockFound) and answer.lock is not None:
                 infos = (answer.lock,)
             for info in infos:
                 if (info.session, info.slot, info.n) == key and info.state != GrantState.WAITING:

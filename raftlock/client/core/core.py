@@ -8,9 +8,10 @@ drive the same object.
 from collections.abc import Callable, Container
 from typing import Any
 
-from raftlock.client.core.acquire import Acquire, AcquireResult
+from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.handles import Handle
 from raftlock.client.core.metadata import change_metadata
+from raftlock.client.core.release import Release
 from raftlock.client.core.retry import REQUESTS_MAX, Call, Calls, Request, Result, Rng, must_retry
 from raftlock.client.core.session import Sessions, SessionView
 from raftlock.client.errors import RaftlockError, TooManyRequests
@@ -166,14 +167,10 @@ class ClientSession:
     def _begin(self, session: SessionView, acquire: Acquire, now_us: int) -> None:
         key = session.slots.take(acquire)
         if key is None:
-            acquire.fail(
-                TooManyRequests(
-                    f"this client already has {SLOTS_MAX} pending acquires, the maximum"
-                )
-            )
-            return
-        slot, n = key
-        acquire.begin(session, slot, n, now_us)
+            why = f"this client already has {SLOTS_MAX} pending acquires, the maximum"
+            acquire.fail(TooManyRequests(why))
+        else:
+            acquire.begin(session, *key, now_us)
 
     def _session_opened(self, session: SessionView) -> None:
         waiting, self._waiting = self._waiting, {}
@@ -220,7 +217,7 @@ class ClientSession:
     ) -> None:
         """Release a lock that this client has no handle for."""
         self.calls.now_us = now_us
-        self._leases.release_token(resource, token, now_us, until_us, done)
+        Release(self.calls, resource, token, done).start(now_us, until_us)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result
@@ -303,6 +300,3 @@ class ClientSession:
     def is_needed(self) -> bool:
         """Whether a caller or a lock depends on the connection, rather than only some cleanup."""
         return self.calls.is_awaited or bool(self._waiting) or self._leases.holds_any
-
-
-__all__ = ["AcquireResult", "ClientSession", "SessionView"]

@@ -290,19 +290,10 @@ class Leases:
 
     def _give_back(self, handle: Handle, done: Result | None, now_us: int) -> None:
         """End a grant on the server: now, or at the end of its minimum hold."""
-        until_us = self._lease_end_us(handle)
+        # By then the lease has expired anyway.
+        until_us = self._calls.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
         held_back = None if handle.hold is None else handle
         Release(self._calls, handle.resource, handle.token, done, held_back).start(now_us, until_us)
-
-    def release_token(
-        self, resource: str, token: int, now_us: int, until_us: int, done: Result
-    ) -> None:
-        """Release a lock that this client has no handle for."""
-        Release(self._calls, resource, token, done).start(now_us, until_us)
-
-    def _lease_end_us(self, handle: Handle) -> int:
-        """Return when to stop retrying a release: by then the lease has expired anyway."""
-        return self._calls.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result

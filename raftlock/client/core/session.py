@@ -7,7 +7,6 @@ may still be alive on the server, so it is tracked until the server confirms its
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from typing import Protocol
 
 from raftlock.client.core.handles import HandleState, margin_us
@@ -15,25 +14,13 @@ from raftlock.client.core.leases import Leases
 from raftlock.client.core.retry import NOT_ALLOWED, Call, Calls
 from raftlock.client.core.slots import Slots
 from raftlock.client.errors import RaftlockError, refusal_of
-from raftlock_wire.answers import (
-    Answer,
-    DeadlockEvent,
-    GrantedEvent,
-    LockEvent,
-    LockPage,
-    Pushed,
-    RoutesLost,
-    SessionAlive,
-    SessionEndedEvent,
-    SessionEvent,
-    SessionOpened,
-    TimeoutEvent,
-)
+from raftlock_wire import answers
+from raftlock_wire.answers import Answer
 from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import Event, GrantState, ListBy, Op
 from raftlock_wire.status import Status
 
-type WaitEvent = GrantedEvent | TimeoutEvent | DeadlockEvent
+type WaitEvent = answers.GrantedEvent | answers.TimeoutEvent | answers.DeadlockEvent
 """The end of an acquire's wait."""
 
 
@@ -55,21 +42,13 @@ class PendingAcquire(Protocol):
     def cluster_gone(self) -> None: ...
 
 
-class SessionState(Enum):
-    """The progress of opening a session."""
-
-    NONE = auto()
-    OPENING = auto()
-    OPEN = auto()
-
-
 @dataclass(slots=True, eq=False)
 class SessionView:
     """The client's view of one session."""
 
     nonce: bytes
-    state: SessionState = SessionState.OPENING
     session_id: int = 0
+    """0 until it is open."""
     alive_us: int = 0
     """The session's deadline, which the locks tied to it share."""
     hi: int = 0
@@ -114,7 +93,7 @@ class Sessions:
     def open(self) -> SessionView | None:
         """The current session, if it is open."""
         session = self.current
-        return session if session is not None and session.state is SessionState.OPEN else None
+        return session if session is not None and session.session_id else None
 
     @property
     def open_error(self) -> str:
@@ -144,7 +123,7 @@ class Sessions:
         def opened(call: Call, answer: Answer, sent_us: int) -> bool:
             if session is not self.current:
                 return True
-            if not isinstance(answer, SessionOpened):
+            if not isinstance(answer, answers.SessionOpened):
                 # Give up on these even if they are not final. A session that an earlier attempt
                 # opened holds nothing, and will expire.
                 over = answer.final or answer.status in (*NOT_ALLOWED, Status.QUOTA_EXCEEDED)
@@ -157,10 +136,7 @@ class Sessions:
             # Count from the first attempt: a retry gets the recorded outcome and does not extend
             # the session.
             session.alive_us = call.first_us + ttl_us - margin_us(ttl_us)
-            session.state = SessionState.OPEN
-            session.next_keep_alive_us = sent_us + ttl_us // 3
-            if call.attempts > 1:
-                session.next_keep_alive_us = sent_us
+            session.next_keep_alive_us = sent_us if call.attempts > 1 else sent_us + ttl_us // 3
             self._calls.attach(session.session_id)
             self._opened(session)
             return True
@@ -179,7 +155,7 @@ class Sessions:
             if not answer.final:
                 return False
             session.attaching = None
-            if isinstance(answer, SessionOpened):
+            if isinstance(answer, answers.SessionOpened):
                 self._note_count(session, answer.count)
                 self._calls.attach(session.session_id)
                 # Send a keep-alive now: its count reveals events missed while disconnected (R6).
@@ -207,7 +183,7 @@ class Sessions:
                     self.attach_again(session)
                 return False
             session.keeping = None
-            if not isinstance(answer, SessionAlive):
+            if not isinstance(answer, answers.SessionAlive):
                 self.over(session, expired=True)
                 return True
             self._note_count(session, answer.count)
@@ -318,7 +294,7 @@ class Sessions:
             self._calls.start(call, self._calls.now_us)
 
         def listed(_call: Call, answer: Answer, _sent_us: int) -> bool:
-            if not (answer.final and isinstance(answer, LockPage)):
+            if not (answer.final and isinstance(answer, answers.LockPage)):
                 return False
             found.update((info.token, info.state) for info in answer.locks if info.token)
             if answer.cursor:
@@ -332,17 +308,19 @@ class Sessions:
 
         page("")
 
-    def event(self, event: Pushed, now_us: int) -> None:
+    def event(self, event: answers.Pushed, now_us: int) -> None:
         """Handle an event. If an unknown one is counted, the next keep-alive finds the gap."""
         if (session := self.open) is None:
             return
-        if isinstance(event, RoutesLost):
+        if isinstance(event, answers.RoutesLost):
             session.next_keep_alive_us = now_us
-        elif isinstance(event, SessionEvent) and event.session == session.session_id:
+        elif isinstance(event, answers.SessionEvent) and event.session == session.session_id:
             self._session_event(session, event, now_us)
 
-    def _session_event(self, session: SessionView, event: SessionEvent, now_us: int) -> None:
-        if isinstance(event, SessionEndedEvent):
+    def _session_event(
+        self, session: SessionView, event: answers.SessionEvent, now_us: int
+    ) -> None:
+        if isinstance(event, answers.SessionEndedEvent):
             self.over(session, expired=True)
             return
         self._note_count(session, event.count)
@@ -351,11 +329,11 @@ class Sessions:
         else:
             # A gap or a duplicate. A keep-alive's count tells which (L9).
             session.next_keep_alive_us = now_us
-        if isinstance(event, GrantedEvent | TimeoutEvent | DeadlockEvent):
+        if isinstance(event, answers.GrantedEvent | answers.TimeoutEvent | answers.DeadlockEvent):
             acquire = session.slots.get(event.slot)
             if acquire is not None and acquire.n == event.n:
                 acquire.event(event, now_us)
-        elif isinstance(event, LockEvent) and (handle := self.leases.of_token(event.token)):
+        elif isinstance(event, answers.LockEvent) and (handle := self.leases.of_token(event.token)):
             handle.learn_forcing(event)
             if event.code == Event.CUT:
                 self.leases.freeze(handle)

@@ -2,23 +2,21 @@
 
 import asyncio
 import contextlib
-from abc import abstractmethod
 from dataclasses import replace
+
+from msgspec import Struct
 
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.acquire import Acquire, by_strictness
-from raftlock.client.core.handles import Handle
 from raftlock.client.core.results import AcquireResult
-from raftlock.client.errors import (
-    OutcomeUnknown,
-    RaftlockError,
-    Unavailable,
-)
+from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable
 from raftlock.client.locking.nesting import Caller, Nesting
 from raftlock.client.locking.terms import Terms
+from raftlock.client.net.dispatcher import Dispatcher
 from raftlock.client.net.pending_calls import PendingCall
-from raftlock.client.queries import Queries
 from raftlock_wire import limits
+from raftlock_wire.answers import LockFound
+from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 HOLDER_TIMEOUT_S = 1.0
@@ -28,74 +26,82 @@ _PLACE_LOST = (Status.SESSION_EXPIRED, Status.NOT_HELD)
 """An acquire loses its place in the queue if its session expires or it misses an offer."""
 
 
-class Acquiring(Queries):
-    """The part of AsyncClient that acquires. AsyncClient sets these attributes."""
+class Acquirer(Struct, eq=False):
+    """Acquires for one client. `owner` and `session_ttl_ms` are the client's."""
 
-    _nesting: Nesting
-    _owner: str
-    _session_ttl_ms: int
+    dispatcher: Dispatcher
+    nesting: Nesting
+    owner: str
+    session_ttl_ms: int
 
-    @abstractmethod
-    def _give_back(self, handle: Handle) -> None:
-        """Release a grant in the background."""
+    async def acquire(self, wanted: Terms, caller: Caller) -> AcquireResult:
+        """Return a new grant, or why there is none."""
+        if wanted.wait_ms is None:
+            result = await self._for_ever(wanted, caller)
+        else:
+            result = await self._within(wanted, caller, wanted.wait_ms)
+        if result.handle is not None:
+            return result
+        result = replace(result, resource=result.resource or wanted.claims[0][0])
+        return result if wanted.wait_ms == 0 else await self._with_holder(wanted, result)
 
-    async def _acquire_within(self, wanted: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
+    async def _within(self, wanted: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
         end_us = client_now_us() + wait_ms * 1_000
         while True:
-            result = await self._acquire_once(wanted, caller, wait_ms)
+            result = await self._once(wanted, caller, wait_ms)
             if result.status not in _PLACE_LOST:
                 return result
             left_ms = round((end_us - client_now_us()) / 1_000)
-            if left_ms <= -self._timeout_ms:
+            if left_ms <= -self.dispatcher.timeout_ms:
                 return result
             wait_ms = max(0, left_ms)
 
-    async def _acquire_for_ever(self, wanted: Terms, caller: Caller) -> AcquireResult:
+    async def _for_ever(self, wanted: Terms, caller: Caller) -> AcquireResult:
         """Wait as long as the protocol allows, again and again. Only a refusal is an error."""
         while True:
             with contextlib.suppress(Unavailable, OutcomeUnknown):
-                result = await self._acquire_once(wanted, caller, limits.WAIT_MS_MAX)
+                result = await self._once(wanted, caller, limits.WAIT_MS_MAX)
                 if result.status not in (*_PLACE_LOST, Status.TIMEOUT, Status.ENDING):
                     return result
 
-    async def _acquire_once(self, asked: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
-        self._check_open()
+    async def _once(self, asked: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
+        dispatcher, router = self.dispatcher, self.dispatcher.router
+        dispatcher.lifetime.check_open()
         call = PendingCall()
         now_us = client_now_us()
         # The server times the wait. This limit covers a cluster that does not respond.
-        limit_us = now_us + (wait_ms + self._timeout_ms) * 1_000
-        router = self._router
+        limit_us = now_us + (wait_ms + dispatcher.timeout_ms) * 1_000
         if not router.count:
-            await self._placed(limit_us)
+            await dispatcher.placed(limit_us)
             now_us = client_now_us()
         if router.set is not None and len(asked.claims) > 1:
             router.set.check_together([claim[0] for claim in asked.claims])
-        channel = self._channel_of(asked.claims[0][0])
+        channel = dispatcher.channel_of(asked.claims[0][0])
         wanted = Acquire(
             claims=asked.claims,
-            owner=asked.owner or self._owner,
+            owner=asked.owner or self.owner,
             # A minimum hold must outlive the session, so it needs a lease of its own.
-            ttl_ms=asked.ttl_ms or (self._session_ttl_ms if asked.min_hold_ms else 0),
+            ttl_ms=asked.ttl_ms or (self.session_ttl_ms if asked.min_hold_ms else 0),
             wait_ms=wait_ms,
             metadata=asked.metadata,
             limit_us=limit_us,
             on_done=call.resolve,
             renews=asked.renew,
-            holding=self._nesting.holding(caller, channel) if wait_ms else (),
+            holding=self.nesting.holding(caller, channel) if wait_ms else (),
             min_hold_ms=asked.min_hold_ms,
         )
         channel.core.acquire(wanted, now_us)
         channel.link.flush_soon()
         try:
-            await self._waiting.wait(call, (limit_us - now_us) / 1e6)
+            await dispatcher.waiting.wait(call, (limit_us - now_us) / 1e6)
             if not call.done and wanted.begun:
-                await self._waiting.wait(call, GIVE_UP_S)
+                await dispatcher.waiting.wait(call, GIVE_UP_S)
         except asyncio.CancelledError:
             # The caller is gone. Release or cancel in the background, so no grant is orphaned.
             result = call.result
             if isinstance(result, AcquireResult) and result.handle is not None:
                 result.handle.hold, result.handle.channel = None, channel
-                self._give_back(result.handle)
+                dispatcher.release_later(result.handle)
             wanted.give_up(client_now_us())
             channel.link.flush()
             raise
@@ -109,7 +115,7 @@ class Acquiring(Queries):
         if isinstance(answer, RaftlockError):
             raise router.explained(channel, answer)
         if answer.handle is None:
-            self._check_open()
+            dispatcher.lifetime.check_open()
         else:
             answer.handle.channel = channel
         return answer
@@ -121,7 +127,10 @@ class Acquiring(Queries):
         with contextlib.suppress(TimeoutError, RaftlockError):
             async with asyncio.timeout(HOLDER_TIMEOUT_S):
                 for resource, _, _ in by_strictness(wanted.claims):
-                    if (info := await self._oldest_holder(resource)) is not None:
+                    found = await self.dispatcher.request(
+                        LockFound, Op.GET, resource, False, to=resource
+                    )
+                    if (info := found.lock) is not None:
                         return replace(
                             result, resource=resource, holder=info.owner, holder_token=info.token
                         )

@@ -11,7 +11,6 @@ import socket
 import ssl
 import time
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 from raftlock.client.access_keys import KeyFile, key_now
@@ -27,7 +26,7 @@ from raftlock.client.net.connection import (
     framed,
 )
 from raftlock.client.net.credential import lifetime_s
-from raftlock.client.records import AuditPage, AuditQuestion, audit_page, audit_request
+from raftlock.client.records import AuditPage, AuditQuestion, audit_fields, audit_page
 from raftlock.transport.blocking import addresses_of, connect
 from raftlock_wire import answers, limits
 from raftlock_wire.messages import Op
@@ -64,13 +63,13 @@ class NodePages:
         self._reconnect_at = math.inf
         """When the connection has used up half of what its token had left."""
         self._shard_map: ShardMap | None = None
-        self._next_id = 2
-        self._sent: tuple[Any, ...] = (0, 0)
-        """The last request on this connection, until its answer is awaited."""
+        self._last_id = HELLO_ID
+        self._sent: tuple[Any, ...] = ()
+        """The fields of the last request on this connection, until its answer is awaited."""
 
     def close(self) -> None:
         """Close the connection, if there is one."""
-        sock, self._socket, self._sent = self._socket, None, (0, 0)
+        sock, self._socket, self._sent = self._socket, None, ()
         if sock is not None:
             sock.close()
 
@@ -92,23 +91,22 @@ class NodePages:
 
         The following page is requested at once, so that the node reads it while this one is used.
         """
-        request_from = partial(audit_request, question, limit=limit)
-        build = request_from(from_index=from_index, from_position=from_position)
+        fields = audit_fields(question, from_index, from_position, limit)
         until = time.monotonic() + self._timeout_s
         backoff_s = BACKOFF_MIN_US / 1e6
         if time.monotonic() >= self._reconnect_at:
             self.close()
         with self._closing_on_error():
             while True:
-                if self._sent != build(self._sent[1]):
-                    self._send(build(self._next_id), until)
-                request_id, self._sent = self._sent[1], (0, 0)
-                answer = self._answer(Op.AUDIT_READ, request_id, until)
+                if self._sent != fields:
+                    self._send(fields, until)
+                self._sent = ()
+                answer = self._answer(Op.AUDIT_READ, self._last_id, until)
                 if isinstance(answer, answers.AuditPage):
                     page = audit_page(answer)
                     if not page.complete:
-                        at = {"from_index": page.next_index, "from_position": page.next_position}
-                        self._send_ahead(request_from(**at)(self._next_id), until)
+                        ahead = audit_fields(question, page.next_index, page.next_position, limit)
+                        self._send_ahead(ahead, until)
                     return page
                 if answer.status not in _RETRY or time.monotonic() + backoff_s >= until:
                     raise refusal_of(answer)
@@ -127,19 +125,19 @@ class NodePages:
             self.close()
             raise
 
-    def _send_ahead(self, request: tuple[Any, ...], until: float) -> None:
+    def _send_ahead(self, fields: tuple[Any, ...], until: float) -> None:
         try:
-            self._send(request, until)
+            self._send(fields, until)
         except OSError:
             # The page in hand is good. The next call connects again.
             self.close()
 
-    def _send(self, request: tuple[Any, ...], until: float) -> None:
-        self._next_id += 1
+    def _send(self, fields: tuple[Any, ...], until: float) -> None:
+        self._last_id += 1
         if self._socket is None:
             self._socket = self._connected(until)
-        self._socket.sendall(framed([request]))
-        self._sent = request
+        self._socket.sendall(framed([(int(Op.AUDIT_READ), self._last_id, *fields)]))
+        self._sent = fields
 
     def _connected(self, until: float) -> socket.socket:
         """Connect to the first of the name's addresses that answers a hello, dividing the time."""

@@ -8,6 +8,7 @@ import random
 import stat
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -244,14 +245,14 @@ class Scripted:
     def __init__(self, *answers):
         self._answers = iter(answers)
 
-    async def _request(self, kind, op, cursor):
+    async def request(self, kind, op, cursor):
         status, *fields = next(self._answers)
         if status is not Status.OK:
             raise refusal(status, tuple(fields))
         return read_answer(op, (1, status, True, *fields))
 
     def read(self):
-        return asyncio.run(read_backup(self, lambda done, total: None))
+        return asyncio.run(read_backup(SimpleNamespace(_dispatcher=self), lambda done, total: None))
 
 
 EXPIRED = (Status.REFUSED, "expired", "the leader has changed")

@@ -25,7 +25,7 @@ def node() -> Iterator[FakeNode]:
 def no_more_answers(node: FakeNode, client: AsyncClient) -> None:
     """Let the node fall silent, and the client give up waiting for it soon."""
     node.silent = True
-    client._timeout_ms = 1
+    client._dispatcher.timeout_ms = 1
 
 
 async def test_cancellation_propagates_through_an_unanswered_release(node: FakeNode) -> None:

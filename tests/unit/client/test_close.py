@@ -162,7 +162,7 @@ async def test_unsent_call_leaves_no_state(node: FakeNode, monkeypatch: pytest.M
         with pytest.raises(TooManyRequests):
             await client.acquire("r")
 
-        assert not client._waiting._calls
+        assert not client._dispatcher.waiting._calls
 
 
 async def test_a_closed_client_says_that_it_is_closed(node: FakeNode) -> None:

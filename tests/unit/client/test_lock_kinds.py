@@ -60,7 +60,7 @@ async def test_get_shows_holders_and_queue_over_several_pages(client, monkeypatc
     readers = [await client.acquire("r", shared=True, owner=f"r{n}") for n in range(5)]
     waiting = [await queued(client, "r", n + 1, owner=f"w{n}") for n in range(3)]
     small = SimpleNamespace(LIST_PAGE_MAX=2, NUMBER_MAX=limits.NUMBER_MAX)
-    monkeypatch.setattr("raftlock.client.queries.limits", small)
+    monkeypatch.setattr("raftlock.client.listing.limits", small)
     found, part = await client.get("r"), await client.describe("r", entries_max=3)
 
     assert (found.owner, found.token, found.waiters) == ("r0", readers[0].token, 3)

@@ -21,7 +21,7 @@ from raftlock.client import (
     OutcomeUnknown,
     SyncLock,
     Unavailable,
-    queries,
+    listing,
 )
 from raftlock.client.clock import client_now_us
 from raftlock.client.threads.callbacks import Callbacks
@@ -503,7 +503,7 @@ def test_a_list_fetches_one_page_ahead(
     client: Client, node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An empty page is not the end while it has a cursor."""
-    monkeypatch.setattr(queries, "PAGE_AHEAD_AGE_MAX_S", math.inf)
+    monkeypatch.setattr(listing, "PAGE_AHEAD_AGE_MAX_S", math.inf)
     node.cursors = {"": "a", "a": "b", "b": "c"}
 
     for _, count in zip(client.list_pages(), (2, 3, 4, 4), strict=True):
@@ -514,7 +514,7 @@ def test_a_list_fetches_one_page_ahead(
 def test_a_slow_reader_of_a_list_gets_a_fresh_page(
     client: Client, node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(queries, "PAGE_AHEAD_AGE_MAX_S", 0)
+    monkeypatch.setattr(listing, "PAGE_AHEAD_AGE_MAX_S", 0)
     node.cursors = {"": "a", "a": "b"}
     pages = client.list_pages()
     next(pages)

@@ -21,7 +21,7 @@ from raftlock.cli.tls import tls
 from raftlock.client import AuditPage, AuditQuestion, Forbidden, RaftlockError, Unavailable
 from raftlock.client.async_client import fetch_status
 from raftlock.client.net.node_pages import NodePages
-from raftlock.client.records import audit_request
+from raftlock.client.records import audit_fields
 from raftlock_wire.errors import BadField
 
 
@@ -129,7 +129,7 @@ def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]]
 def check_filter(row_filter: RowFilter) -> None:
     """Exit with a usage error if nodes would reject the query."""
     try:
-        audit_request(to_client_filter(row_filter), limit=1)
+        audit_fields(to_client_filter(row_filter), from_index=1, from_position=0, limit=1)
     except BadField as error:
         params = click.get_current_context().command.params
         is_argument = any(p.name == error.field and isinstance(p, click.Argument) for p in params)

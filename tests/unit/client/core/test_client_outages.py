@@ -20,6 +20,7 @@ from raftlock.client import (
 from raftlock.client.async_client import REQUEST_TIMEOUT_S
 from raftlock.client.core.acquire import check_taken
 from raftlock.client.core.handles import HandleState
+from raftlock.client.locking.acquiring import Acquirer
 from raftlock.client.net import reconnect as link_module
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -98,7 +99,7 @@ async def test_acquire_that_lost_its_queue_place_queues_again(
 ) -> None:
     """Its session ended while no node could be reached. That is no reason for a caller who waits for a day to give up."""
     waits: list[float] = []
-    once = AsyncClient._acquire_once
+    once = Acquirer._once
 
     async def without_luck(
         client: AsyncClient, wanted: Any, caller: Any, wait_ms: int
@@ -108,7 +109,7 @@ async def test_acquire_that_lost_its_queue_place_queues_again(
             return AcquireResult(status=(Status.SESSION_EXPIRED, Status.NOT_HELD)[len(waits) - 1])
         return await once(client, wanted, caller, wait_ms)
 
-    monkeypatch.setattr(AsyncClient, "_acquire_once", without_luck)
+    monkeypatch.setattr(Acquirer, "_once", without_luck)
     async with AsyncClient([node.endpoint]) as client:
         lock = await client.acquire("r", wait=3_600)
 
@@ -221,7 +222,7 @@ async def test_permanently_lost_queue_place_is_not_reported_as_held(
     async def without_luck(*_: Any, **__: Any) -> AcquireResult:
         return AcquireResult(status=status)
 
-    monkeypatch.setattr(AsyncClient, "_acquire_once", without_luck)
+    monkeypatch.setattr(Acquirer, "_once", without_luck)
     async with AsyncClient([node.endpoint], request_timeout=0.1) as client:
         with pytest.raises(Unavailable, match=status.name):
             await client.acquire("r")
