@@ -8,7 +8,6 @@ so that a client that only takes locks loads neither.
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any
 
 from msgspec import convert
@@ -93,7 +92,7 @@ def shard_map(welcome: answers.Welcome) -> ShardMap | None:
 
 def record(kind: type[Record]) -> Reader:
     """Return the reader of a record whose types describe all of it."""
-    return partial(convert, type=kind)
+    return lambda array: convert(array, kind)
 
 
 def either(longer: type[Record], shorter: type[Record], read: Reader | None = None) -> Reader:

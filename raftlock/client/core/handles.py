@@ -1,9 +1,10 @@
 """The client's record of a grant, with the deadline until which it can rely on it."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
+
+from msgspec import Struct, field
 
 from raftlock.client.errors import Forcing, forcing_of
 from raftlock_wire.answers import ForcedEvent, ForcedOut, LeaseEnding, LeaseForcedOut, Record
@@ -41,8 +42,7 @@ class Hold:
         return max(ttl_ms, -((now_us - self.until_us) // 1_000))
 
 
-@dataclass(slots=True, eq=False)
-class Handle:
+class Handle(Struct, eq=False):
     """One grant of this client. Times are in microseconds on the client's clock."""
 
     resource: str

@@ -8,8 +8,9 @@ bytes reach the socket, so a deadline that is counted from it is never too late.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
+
+from msgspec import Struct
 
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import (
@@ -50,8 +51,7 @@ class Rng(Protocol):
         """Return a number in [0, 1)."""
 
 
-@dataclass(slots=True, eq=False)
-class Call:
+class Call(Struct, eq=False):
     """One request, retried until it gets a final response or times out."""
 
     build: Callable[[int], Request]

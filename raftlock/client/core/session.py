@@ -6,8 +6,9 @@ may still be alive on the server, so it is tracked until the server confirms its
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Protocol
+
+from msgspec import Struct, field
 
 from raftlock.client.core.handles import HandleState, margin_us
 from raftlock.client.core.leases import Leases
@@ -42,8 +43,7 @@ class PendingAcquire(Protocol):
     def cluster_gone(self) -> None: ...
 
 
-@dataclass(slots=True, eq=False)
-class SessionView:
+class SessionView(Struct, eq=False):
     """The client's view of one session."""
 
     nonce: bytes
