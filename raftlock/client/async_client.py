@@ -31,6 +31,7 @@ from raftlock.client.locking.nesting import Caller, Nesting, current_caller
 from raftlock.client.locking.running import Blocks
 from raftlock.client.locking.terms import Names, Options, Terms, terms
 from raftlock.client.net.connection import fetch_status
+from raftlock.client.net.connector import Connector
 from raftlock.client.net.dispatcher import Dispatcher
 from raftlock.client.net.router import Channel, Router
 from raftlock.client.owners import default_owner
@@ -117,7 +118,7 @@ class AsyncClient:
         tls = arguments.tls(tls)
         access_key = from_arguments(access_key, access_key_file)
         self._lifetime = Lifetime()
-        self._router = Router(addresses, session_ttl_ms, tls, access_key)
+        self._router = Router(addresses, Connector(tls, session_ttl_ms), access_key)
         self._dispatcher = Dispatcher(self._router, self._lifetime, timeout_ms)
         self._nesting = Nesting()
         self._acquirer = Acquirer(self._dispatcher, self._nesting, owner, session_ttl_ms)

@@ -148,7 +148,7 @@ class RouteAsk(NamedTuple):
 
 
 class RouteAnswer(NamedTuple):
-    """[81, why]. If `why` is empty, the frames of `gateways.shards.link` follow."""
+    """[81, why]. If `why` is empty, the frames of `upgrade.channels` follow."""
 
     why: str
 

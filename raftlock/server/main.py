@@ -42,7 +42,7 @@ def serve(config: ServerConfig) -> None:
     # Loading creates no cyclic garbage, and scanning the growing table repeatedly would double the startup time.
     gc.disable()
     most = config.connection_limits(memory_limit())
-    raise_file_limit(most.clients + most.http, tls=bool(config.tls_cert))
+    raise_file_limit(most.clients, tls=bool(config.tls_cert))
     # By default the resolver waits 5 s per attempt, so a peer link would stay down that long after a DNS server has
     # come back. The variable is read at the first lookup.
     os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:2")

@@ -12,7 +12,7 @@ from raftlock.replica.jobs.disk import Job, JobRunner, SaveSnapshotJob, WriteJob
 from raftlock.storage import Store
 from raftlock.telemetry.counters import Counters
 from raftlock.telemetry.histogram import DURATION_US, Histogram
-from raftlock.telemetry.metrics import CLIENT_REASONS, HTTP_REASONS, PEER_REASONS
+from raftlock.telemetry.metrics import CLIENT_REASONS, PEER_REASONS
 from raftlock_wire.ids import NodeId
 
 WATCH_EVERY_S = 0.05
@@ -48,7 +48,6 @@ class Meter:
         self.connections_refused = 0
         self.clients_refused = dict.fromkeys(CLIENT_REASONS, 0)
         self.peers_refused = dict.fromkeys(PEER_REASONS, 0)
-        self.http_refused = dict.fromkeys(HTTP_REASONS, 0)
         self.refused_by: dict[NodeId, int] = {}
         """How often each peer has refused this node's hello."""
         self.notices: dict[str, int] = {}

@@ -9,12 +9,9 @@ import logging
 import random
 import ssl
 import time
-from collections.abc import Callable
 from typing import Any
 
 from raftlock.audit import AUDIT_DIRECTORY
-from raftlock.gateways.http.server import HttpServer
-from raftlock.gateways.shards.inbound import Channel, InboundLinks
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.raft import Diverged, RolledBack
 from raftlock.replica import handshake
@@ -30,27 +27,27 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.reload import Reloader
 from raftlock.server.data_dir import DataDir
 from raftlock.server.election_log import WINDOW_S, Elections
-from raftlock.server.etcd.supervisor import GatewaySupervisor
+from raftlock.server.gateway.reports import Reports
+from raftlock.server.gateway.supervisor import GatewaySupervisor
 from raftlock.server.identity.gate import TokenGate
 from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.asking import Identifier
 from raftlock.server.net.client_listener import ClientListener
-from raftlock.server.net.listening import check_free, listen
+from raftlock.server.net.listening import listen
 from raftlock.server.net.peer_listener import PeerListener
 from raftlock.server.net.peers import Peers
 from raftlock.server.runtime import gc_policy, shutdown
 from raftlock.server.runtime.disk_thread import DiskThread
 from raftlock.server.runtime.memory import memory_limit
-from raftlock.server.runtime.rlimit import Descriptors, file_limit
+from raftlock.server.runtime.rlimit import clients_max, file_limit
 from raftlock.server.runtime.timer import TurnTimer
-from raftlock.server.samples import node_samples
 from raftlock.server.shards.exchange import ShardExchange
 from raftlock.telemetry import logs
-from raftlock.telemetry.exposition import Samples
-from raftlock.transport.client_connection import GatewayConnection
 from raftlock.transport.connections import Connection
+from raftlock.transport.hosts import is_loopback
 from raftlock.transport.ports import ClientPort
+from raftlock.upgrade.inbound import InboundLinks
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Member, Membership
@@ -85,11 +82,10 @@ class Node:
         self._connections: dict[int, ClientPort] = {}
         # IDs start at random, so that a late answer for a connection of an earlier process matches none of ours.
         self._next_conn_id = self._rng.randrange(1, 1 << 50)
-        self.descriptors = Descriptors(
-            files=file_limit(),
-            tls=bool(config.tls_cert),
-            most=config.connection_limits(memory_limit()),
-        )
+        room = clients_max(files=file_limit(), tls=bool(config.tls_cert))
+        self.clients_max = min(room, config.connection_limits(memory_limit()).clients)
+        self.client_count = 0
+        """Clients and links that have a descriptor."""
         self.log_throttle = LogThrottle()
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
@@ -104,7 +100,6 @@ class Node:
         self._member: Member | None = None
         """The membership, and this node's entry in it, when its addresses were last checked."""
         self.runner: TimedRunner | None = None
-        self._http = HttpServer(self) if config.http == "on" else None
         self._label = (
             ShardLabel(config.data_dir / AUDIT_DIRECTORY) if config.audit == "on" else None
         )
@@ -112,14 +107,12 @@ class Node:
         if config.audit_tier:
             self.shipping = ShipperSupervisor(shipper_command(config), ShippedFile(config))
         self.gateway: GatewaySupervisor | None = None
-        """The etcd gateway, once a node with `etcd_address` has a cluster."""
+        """The process that serves HTTP and etcd's API, if either is on."""
 
     # Lifecycle
 
     async def run(self) -> None:
         """Serve until `stop` or `fail` is called, and raise the error given to `fail`."""
-        if self._config.etcd_address:
-            await check_free("etcd_address", *self._config.listeners["etcd_address"])
         peer_server = await listen(
             "peer_address",
             *self._config.listeners["peer_address"],
@@ -138,14 +131,20 @@ class Node:
         )
         try:
             self.reloader.start()
-            if self._http is not None:
-                await self._http.start()
+            if self._config.http == "on" or self._config.etcd_address:
+                self.gateway = GatewaySupervisor(
+                    self._config,
+                    incoming=self._client_listener.from_gateway,
+                    report=Reports(self).of_kind,
+                )
+                self._tell_gateway()
+                self.gateway.start()
             logs.event(
                 log,
                 "listening",
                 client=self._config.client_address,
                 peer=self._config.peer_address,
-                http=self._config.http_address if self._http is not None else "off",
+                http=self._config.http_address if self._config.http == "on" else "off",
                 etcd=self._config.etcd_address or "off",
                 tls="on" if self._config.tls_cert else "off",
             )
@@ -170,8 +169,6 @@ class Node:
                 self.gateway.close()
             if self.shipping is not None:
                 self.shipping.stop()
-            if self._http is not None:
-                await self._http.stop()
             await self._peers.stop()
             self._peer_listener.close()
             self._links.close()
@@ -202,14 +199,7 @@ class Node:
         self.audit_threads.start()
         if self.shipping is not None:
             self.shipping.start()
-        if self._config.etcd_address:
-            self.gateway = GatewaySupervisor(
-                self._config,
-                cluster_id=self.cluster_id,
-                incoming=self._client_listener.from_gateway,
-            )
-            self._list_gateways()
-            self.gateway.start()
+        self._tell_gateway()
         self._peers.follow()
         self._shards = ShardExchange(self, self._replica)
         gc_policy.begin(self._loop)
@@ -228,6 +218,7 @@ class Node:
             return
         self.draining = True
         try:
+            self._tell_gateway()
             if self._replica is not None:
                 self._replica.transfers.drain()
                 self.wake()
@@ -238,8 +229,8 @@ class Node:
 
     async def _stop_gateways(self) -> None:
         self._stopping = True
-        running = [gateway for gateway in (self._http, self.gateway) if gateway is not None]
-        await asyncio.gather(*(gateway.withdraw() for gateway in running))
+        if self.gateway is not None:
+            await self.gateway.withdraw()
 
     def stop_now(self) -> None:
         """Disconnect the clients, and make `run` return."""
@@ -306,7 +297,7 @@ class Node:
         self._peers.follow()
         if replica.raft.membership is not self._membership:
             self._check_advertised(replica.raft.membership)
-            self._list_gateways()
+            self._tell_gateway()
         if replica.raft.leader_id == NO_NODE and not replica.removal.known:
             self._warn_if_leaderless()
         self._label_audit()
@@ -367,8 +358,11 @@ class Node:
             for mismatch in mismatches(self._config, member):
                 logs.event(log, "address_differs", level=logging.WARNING, **mismatch._asdict())
 
-    def _list_gateways(self) -> None:
-        if self.gateway is not None and self._replica is not None:
+    def _tell_gateway(self) -> None:
+        if self.gateway is None or self._replica is None:
+            return
+        self.gateway.update(cluster_id=self.cluster_id, draining=self.draining)
+        if self._config.etcd_address:
             self.gateway.list_members(self._replica.raft.membership, self._peers.etcd_addresses)
 
     def _count_elections(self, term: int, leader: int) -> None:
@@ -413,35 +407,31 @@ class Node:
         """Return whether the node is shutting down and refuses new clients."""
         return self._stopping
 
-    @property
-    def gateway_is_down(self) -> bool:
-        """Return whether the node should serve etcd's clients, and does not."""
-        return self.gateway is not None and not self.gateway.serving
-
-    def attach(self, port: ClientPort) -> str:
-        """Admit a client. Return the reason for refusing it, or ""."""
+    def attach(self, port: ClientPort, *, is_gateway: bool = False) -> str:
+        """Admit a client, or the gateway of this or another node. Return the reason for refusing it, or ""."""
         _, why = self.refusal()
         if why or self._replica is None:
             return why
         port.tag = self._next_conn_id
         self._next_conn_id += 1
         self._connections[port.tag] = port
-        self._count(port, 1)
+        self.client_count += isinstance(port, Connection)
         self.tokens.opened(port.tag)
         self._replica.client_opened(
             port.tag,
             port.address,
             port.principal,
-            gateway=isinstance(port, GatewayConnection),
+            gateway=is_gateway,
+            may_link=self._may_link(port.address),
             proxied=isinstance(port, Connection) and bool(port.stated_address),
         )
         return ""
 
-    def _count(self, port: ClientPort, change: int) -> None:
-        if isinstance(port, Connection):
-            self.descriptors.clients += change
-        elif not isinstance(port, Channel):
-            self.descriptors.http_requests += change
+    def _may_link(self, address: str) -> bool:
+        """Return whether a client may be a gateway because this node identifies nobody, and trusts its network."""
+        config = self._config
+        is_near = not config.tls_cert or is_loopback(address.rpartition(":")[0].strip("[]"))
+        return is_near and not (config.access or config.tls_client_ca)
 
     def refusal(self) -> tuple[str, str]:
         """Return why clients are refused now, as a metric label and a message. Both are empty if they are admitted."""
@@ -454,12 +444,6 @@ class Node:
     def _unread_size(self, conn_id: int) -> int:
         connection = self._connections.get(conn_id)
         return connection.unread_size if isinstance(connection, Connection) else 0
-
-    def make_room_for_client(self) -> bool:
-        """Return whether another client connection fits, closing an idle HTTP connection if necessary."""
-        if self.descriptors.clients >= self.descriptors.clients_max:
-            return False
-        return not self.descriptors.all_in_use or (self._http is not None and self._http.evict())
 
     def client_frame(self, connection: ClientPort, payload: bytes) -> None:
         """Pass a client's frame to the replica."""
@@ -480,7 +464,7 @@ class Node:
     def client_disconnected(self, connection: ClientPort) -> None:
         """Forget a client's connection."""
         if self._connections.pop(connection.tag, None) is not None and self._replica is not None:
-            self._count(connection, -1)
+            self.client_count -= isinstance(connection, Connection)
             self.tokens.closed(connection.tag)
             self._replica.client_closed(connection.tag)
             self.wake()
@@ -513,6 +497,10 @@ class Node:
         """Answer the leader of another shard. Raise BadFrame."""
         return handshake.ShardTell(b"") if self._shards is None else self._shards.answer(ask)
 
+    def link_asked(self, connection: Connection, hello: bytes) -> None:
+        """Take over a peer connection on which the gateway of another shard's node opens a link."""
+        self._client_listener.from_member(connection, hello)
+
     def route_asked(
         self, connection: Connection, ask: handshake.RouteAsk
     ) -> handshake.Refusal | None:
@@ -538,7 +526,7 @@ class Node:
         """Tell the replica that a peer is connected, and the highest state machine version that it supports."""
         if self._replica is not None:
             self._replica.link_made(peer, version_max)
-            self._list_gateways()
+            self._tell_gateway()
             self.wake()
 
     def greeted(self, peer: NodeId, *, removed: bool) -> None:
@@ -567,7 +555,7 @@ class Node:
             return f"the node failed and is shutting down: {error}"
         return ""
 
-    # HTTP and metrics
+    # Properties
 
     @property
     def store(self) -> DataDir:
@@ -597,30 +585,3 @@ class Node:
     def cluster_id(self) -> str:
         """Return the cluster's ID, or "" while the node has none."""
         return self._store.cluster_id or ""
-
-    def samples(self) -> Samples:
-        """Return the current value of every metric."""
-        return node_samples(self)
-
-    def warn(self, event: str, **fields: object) -> None:
-        """Log a rate-limited warning."""
-        self.log_throttle.warn(event, **fields)
-
-    def count_http_refusal(self, reason: str) -> None:
-        """Count a refused or dropped HTTP connection."""
-        self.meter.http_refused[reason] += 1
-
-    async def listen_http(
-        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str, str], None]
-    ) -> Callable[[], None]:
-        """Open the HTTP port, and return the function that closes it."""
-        listener = await listen(
-            "http_address",
-            *self._config.listeners["http_address"],
-            incoming,
-            tls=self.certificates.for_clients,
-            refused=lambda address, why: refused(address, "tls", why),
-            proxies=self._config.proxies,
-            bad_header=lambda address, why: refused(address, "proxy_header", why),
-        )
-        return listener.close

@@ -13,13 +13,12 @@ from raftlock.server.audit.shipper_process import ShipperSupervisor
 from raftlock.server.audit.threads import AuditThreads
 from raftlock.server.config.reload import Reloader
 from raftlock.server.data_dir import DataDir
-from raftlock.server.etcd.supervisor import GatewaySupervisor
+from raftlock.server.gateway.supervisor import GatewaySupervisor
 from raftlock.server.identity.gate import TokenGate
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.certificates import Certificates
-from raftlock.server.runtime.rlimit import Descriptors
 from raftlock.telemetry.counters import EVENTS, Counters
-from raftlock.telemetry.exposition import Samples, Value
+from raftlock.telemetry.samples import Samples, Value
 from raftlock.version import package_version
 from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
@@ -34,7 +33,7 @@ class MeteredNode(Protocol):
     """The parts of a node that have metrics."""
 
     meter: Meter
-    descriptors: Descriptors
+    clients_max: int
     certificates: Certificates
     reloader: Reloader
     tokens: TokenGate
@@ -74,7 +73,7 @@ def node_samples(node: MeteredNode) -> Samples:
         (name,): int(failed) for name, failed in node.reloader.failed.items()
     }
     found["raftlock_client_connections_open"] = {_ONE: node.connection_count}
-    found["raftlock_client_connections_max"] = {_ONE: node.descriptors.clients_max}
+    found["raftlock_client_connections_max"] = {_ONE: node.clients_max}
     if node.replica is not None:
         _consensus(found, node, node.replica)
         _table(found, node.replica)
@@ -112,7 +111,6 @@ def _process(found: Found, meter: Meter) -> None:
     refusals = (
         ("client", meter.clients_refused),
         ("peer", meter.peers_refused),
-        ("http", meter.http_refused),
     )
     for whose, by_reason in refusals:
         found[f"raftlock_{whose}_connections_refused_total"] = {

@@ -3,66 +3,59 @@
 prometheus_client's metric objects exist only during a scrape, so requests never pay for them.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
-from prometheus_client import CollectorRegistry, GCCollector, ProcessCollector
-from prometheus_client.core import (
-    CounterMetricFamily,
-    GaugeMetricFamily,
-    HistogramMetricFamily,
-)
-from prometheus_client.core import (
-    Metric as Family,
-)
+from prometheus_client import ProcessCollector
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+from prometheus_client.core import Metric as Family
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from raftlock.telemetry.histogram import Histogram
 from raftlock.telemetry.metrics import BY_NAME, Kind, Metric
+from raftlock.telemetry.samples import Buckets, ProcessSamples
 
-type Value = float | tuple[Histogram, float]
-"""A number, or a histogram with its factor to base units (1e-6 for microseconds)."""
-type Samples = Mapping[str, Mapping[tuple[str, ...], Value]]
-"""Values by metric name and label values, which are () for a metric without labels."""
+_GC_COUNTERS = {
+    "collected": ("python_gc_objects_collected", "Objects collected during gc"),
+    "uncollectable": ("python_gc_objects_uncollectable", "Uncollectable objects found during GC"),
+    "collections": ("python_gc_collections", "Number of times this generation was collected"),
+}
 
 
-class Exposition(Collector):
-    """Renders the node's metrics, and those of the process: CPU, memory, files and GC."""
-
-    def __init__(self, samples: Callable[[], Samples]) -> None:
-        self._samples = samples
-        self._registry = CollectorRegistry()
-        self._registry.register(self)
-        ProcessCollector(registry=self._registry)
-        GCCollector(registry=self._registry)
-
-    def describe(self) -> Iterator[Family]:
-        """Yield nothing, so that registering this collector does not call `collect`."""
-        yield from ()
+class _Scrape(Collector):
+    def __init__(self, process: ProcessSamples) -> None:
+        self._process = process
 
     def collect(self) -> Iterator[Family]:
-        """Yield the metric families of one scrape."""
-        for name, samples in self._samples().items():
-            yield _family(BY_NAME[name], samples)
+        process = self._process
+        for name, values in process.series.items():
+            yield _family(BY_NAME[name], values)
+        yield from ProcessCollector(pid=lambda: process.pid, registry=None).collect()
+        for key, (name, text) in _GC_COUNTERS.items():
+            family = CounterMetricFamily(name, text, labels=["generation"])
+            for generation, stats in enumerate(process.collections):
+                family.add_metric([str(generation)], stats[key])
+            yield family
 
-    def render(self, accept: str) -> tuple[bytes, str]:
-        """Return the text in the format that the Accept header selects, and its content type."""
-        encode, content_type = choose_encoder(accept)
-        return encode(self._registry), content_type
+
+def render(process: ProcessSamples, accept: str) -> tuple[bytes, str]:
+    """Return the text in the format that the Accept header selects, and its content type.
+
+    It includes the standard metrics of the process, which must be on this host: CPU, memory, files and GC.
+    """
+    encode, content_type = choose_encoder(accept)
+    return encode(_Scrape(process)), content_type
 
 
-def _family(metric: Metric, samples: Mapping[tuple[str, ...], Value]) -> Family:
+def _family(metric: Metric, values: Mapping[tuple[str, ...], float | Buckets]) -> Family:
     if metric.kind is Kind.HISTOGRAM:
         histograms = HistogramMetricFamily(metric.name, metric.help, labels=metric.labels)
-        for labels, value in samples.items():
-            assert isinstance(value, tuple)
-            histogram, unit = value
-            histograms.add_metric(labels, histogram.cumulative(unit), histogram.total * unit)
+        for labels, value in values.items():
+            assert isinstance(value, Buckets)
+            histograms.add_metric(labels, value.cumulative, value.total)
         return histograms
-    assert metric.kind in (Kind.COUNTER, Kind.GAUGE)
     maker = CounterMetricFamily if metric.kind is Kind.COUNTER else GaugeMetricFamily
     family = maker(metric.name, metric.help, labels=metric.labels)
-    for labels, value in samples.items():
-        assert not isinstance(value, tuple)
+    for labels, value in values.items():
+        assert not isinstance(value, Buckets)
         family.add_metric(labels, value)
     return family

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import errno
 import socket
 import ssl
 from collections.abc import Callable, Coroutine
@@ -49,28 +48,10 @@ class PacedPort:
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshake_slots = asyncio.Semaphore(handshakes_max)
 
-    async def listen(self, host: str, port: int, *, backlog: int) -> None:
-        """Start listening. Raise OSError if one of the host's addresses cannot be bound."""
-        loop = asyncio.get_running_loop()
-        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        listeners: list[socket.socket] = []
-        last_error = OSError(f"{host} has no address")
-        with contextlib.ExitStack() as stack:
-            for family, address in dict.fromkeys((one[0], one[4]) for one in found):
-                try:
-                    listener = socket.create_server(address, family=family, backlog=backlog)
-                except OSError as error:
-                    # `localhost` resolves to ::1 even on a system without IPv6. asyncio skips it
-                    # too.
-                    if error.errno != errno.EAFNOSUPPORT:
-                        raise
-                    last_error = error
-                else:
-                    listeners.append(stack.enter_context(listener))
-            if not listeners:
-                raise last_error
-            stack.pop_all()
-        for listener in listeners:
+    def listen(self, sockets: list[socket.socket], *, backlog: int) -> None:
+        """Start listening on sockets that are bound, and close them in the end."""
+        for listener in sockets:
+            listener.listen(backlog)
             listener.setblocking(False)
             self._begin(self._accept(listener))
 

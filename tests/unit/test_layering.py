@@ -27,10 +27,18 @@ ALLOWED = {
     "raftlock.planning": {"raftlock_wire", "raftlock.locks", "raftlock.replica", "raftlock.server"},
     "raftlock.loadgen": {"raftlock_wire", "raftlock.client", "raftlock.planning"},
     "raftlock.replica": {*CORES, "raftlock.upgrade"},
-    "raftlock.upgrade": {"raftlock_wire"},
+    "raftlock.upgrade": {
+        "raftlock_wire",
+        "raftlock.client",
+        "raftlock.gateways",
+        "raftlock.replica",
+        "raftlock.transport",
+    },
     "raftlock.gateways": {
         "raftlock_wire",
         "raftlock.audit",
+        "raftlock.client",
+        "raftlock.upgrade",
         "raftlock.replica",
         "raftlock.telemetry",
         "raftlock.templating",
@@ -41,7 +49,9 @@ ALLOWED = {
         *CORES,
         "raftlock.replica",
         "raftlock.transport",
+        "raftlock.client",
         "raftlock.gateways",
+        "raftlock.upgrade",
         "raftlock.version",
     },
     "raftlock.testing": {
@@ -102,6 +112,7 @@ PURE = [
     "raftlock/locks",
     "raftlock/replica",
     "raftlock/client/core",
+    "raftlock/gateways/core",
     "raftlock/storage",
     "raftlock/audit/segments",
     "raftlock/telemetry",
@@ -291,7 +302,7 @@ def test_the_local_client_knows_no_gateway() -> None:
 def test_a_node_runs_without_the_etcd_extra() -> None:
     """Only the gateway's own process may load its libraries. The node shares `order` with it, and nothing else."""
     graph = import_graph(project_sources())
-    outside = ("raftlock.gateways.etcd", "raftlock.server.etcd.__main__")
+    outside = ("raftlock.gateways.etcd", "raftlock.server.gateway.__main__")
 
     used = {
         imported
@@ -300,8 +311,8 @@ def test_a_node_runs_without_the_etcd_extra() -> None:
         if imported.startswith(outside[:2]) and not module.startswith(outside)
     }
 
-    assert used == {"raftlock.gateways.etcd.order"}
-    assert graph["raftlock.gateways.etcd.order"] == graph["raftlock.gateways.etcd"] == set()
+    assert used == {"raftlock.gateways.order"}
+    assert graph["raftlock.gateways.order"] == graph["raftlock.gateways.etcd"] == set()
 
 
 def test_the_product_imports_neither_its_tests_nor_the_fixture() -> None:

@@ -101,22 +101,6 @@ class Change(NamedTuple):
 EVENTS[Event.WATCHED] = listing(WatchedEvent, "changes", row(Change, len(Change._fields)))
 
 
-class Watched(NamedTuple):
-    """A WATCHED event, from element 2 on."""
-
-    watch: int
-    reset: str
-    synced: bool
-    log_index: int
-    position: int
-    changes: Sequence[Sequence[Any]]
-
-    @classmethod
-    def from_event(cls, event: Sequence[Any]) -> Self:
-        """Name the elements of a decoded event."""
-        return cls._make(event[2 : 2 + len(cls._fields)])
-
-
 class WatchReader:
     """Turns the events of one watch, over any number of connections, into what its caller sees."""
 

@@ -40,7 +40,9 @@ class AcquireClient(Protocol):
     def add_handle(self, handle: Handle) -> None: ...
 
 
-class _State(Enum):
+class State(Enum):
+    """The progress of an acquire."""
+
     NEW = auto()
     REQUESTING = auto()
     QUEUED = auto()
@@ -105,7 +107,7 @@ class Acquire:
         self.slot = self.n = 0
         self._on_done = on_done
         self._renews = renews
-        self._state = _State.NEW
+        self._state = State.NEW
         self._client: AcquireClient | None = None
         self._session: SessionView | None = None
         self._call: Call | None = None
@@ -117,7 +119,7 @@ class Acquire:
     @property
     def begun(self) -> bool:
         """Whether it has a key. Until then it is waiting for a session."""
-        return self._state is not _State.NEW
+        return self._state is not State.NEW
 
     # Inputs
 
@@ -128,17 +130,17 @@ class Acquire:
     def begin(self, session: SessionView, slot: int, n: int, now_us: int) -> None:
         """Send the acquire under the key (session, slot, n)."""
         self._session, self.slot, self.n = session, slot, n
-        self._state = _State.REQUESTING
+        self._state = State.REQUESTING
         call = Call(self._build, self._answered, self._at_limit, self.limit_us, session.session_id)
         self._start(call, now_us)
 
     def give_up(self, now_us: int) -> None:
         """Abandon the acquire. The cancel is retried until answered, so no grant is orphaned."""
         self.given_up = True
-        if self._state is _State.NEW and self._client is not None:
+        if self._state is State.NEW and self._client is not None:
             self._client.forget(self)
             self._finish(AcquireResult(status=Status.CANCELLED))
-        elif self._state in (_State.REQUESTING, _State.QUEUED, _State.ACCEPTING):
+        elif self._state in (State.REQUESTING, State.QUEUED, State.ACCEPTING):
             self._cancel(AcquireResult(status=Status.CANCELLED), now_us)
 
     def fail(self, error: RaftlockError) -> None:
@@ -147,12 +149,12 @@ class Acquire:
 
     def resend(self, now_us: int) -> None:
         """Resend under the same key, because an event for it may have been missed (L9)."""
-        if self._state in (_State.REQUESTING, _State.QUEUED) and self._call is not None:
+        if self._state in (State.REQUESTING, State.QUEUED) and self._call is not None:
             self.client.calls.again(self._call, now_us)
 
     def event(self, event: WaitEvent, now_us: int) -> None:
         """Handle an OFFERED, TIMEOUT or DEADLOCK event for this key."""
-        if self._state not in (_State.REQUESTING, _State.QUEUED):
+        if self._state not in (State.REQUESTING, State.QUEUED):
             return
         if isinstance(event, answers.TimeoutEvent):
             self._finish(AcquireResult(status=Status.TIMEOUT))
@@ -166,12 +168,12 @@ class Acquire:
 
     def session_timed_out(self, now_us: int) -> None:
         """Cancel: the session has passed its local deadline, but may be alive on the server."""
-        if self._state in (_State.REQUESTING, _State.QUEUED, _State.ACCEPTING):
+        if self._state in (State.REQUESTING, State.QUEUED, State.ACCEPTING):
             self._cancel(AcquireResult(status=Status.SESSION_EXPIRED), now_us)
 
     def session_expired(self, now_us: int) -> None:
         """Handle the server's end of the session. The key may have been granted before it (R9)."""
-        if self._state in (_State.REQUESTING, _State.QUEUED, _State.ACCEPTING, _State.CANCELLING):
+        if self._state in (State.REQUESTING, State.QUEUED, State.ACCEPTING, State.CANCELLING):
             self._find_orphan(now_us)
 
     def cluster_gone(self) -> None:
@@ -236,7 +238,7 @@ class Acquire:
                     return False
                 self._granted(answer.token, answer.rev)
             case answers.Queued():
-                self._state = _State.QUEUED
+                self._state = State.QUEUED
                 self.client.calls.park(call)
                 return False
             case answers.Held():
@@ -295,17 +297,17 @@ class Acquire:
         return True
 
     def _at_limit(self, call: Call) -> None:
-        if self._state is _State.REQUESTING and self._refusal in ("", Status.NO_QUORUM.name):
+        if self._state is State.REQUESTING and self._refusal in ("", Status.NO_QUORUM.name):
             error = failure(call, "")
             if isinstance(error, Unavailable):
                 # No node accepted an attempt, so there is nothing to cancel (R4). Without a leader,
                 # a cancel would not be answered either.
                 self._finish(error)
                 return
-        if self._state is _State.REQUESTING and call.over_rate is not None:
+        if self._state is State.REQUESTING and call.over_rate is not None:
             self._cancel(call.over_rate, self.client.now_us)
             return
-        unanswered = "" if self._state is _State.QUEUED else "no response in time"
+        unanswered = "" if self._state is State.QUEUED else "no response in time"
         overloaded, retry_after = self._overloaded
         report = AcquireResult(
             status=Status.TIMEOUT,
@@ -318,7 +320,7 @@ class Acquire:
     def _rejected(self, call: Call, error: RaftlockError) -> None:
         """Fail the caller now and cancel in the background: cancels need a valid API key too."""
         on_done, self._on_done = self._on_done, lambda _: None
-        if self._state is _State.REQUESTING:
+        if self._state is State.REQUESTING:
             on_done(rejection(call, error))
         else:
             on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
@@ -328,7 +330,7 @@ class Acquire:
 
     def _accept_offer(self, token: int, now_us: int) -> None:
         """Renew the grant once. The lock is held only when that renewal succeeds (L10)."""
-        self._state = _State.ACCEPTING
+        self._state = State.ACCEPTING
         items = [(self.resource, token)]
         renewed = partial(self._offer_renewed, token)
         until_us = max(self.limit_us, now_us + 1)
@@ -389,7 +391,7 @@ class Acquire:
 
     def _cancel(self, report: AcquireResult | RaftlockError, now_us: int) -> None:
         """Cancel until answered. No later response to the acquire may create a handle (R3)."""
-        self._state = _State.CANCELLING
+        self._state = State.CANCELLING
         self._report = report
         session_id, slot, n = self.session.session_id, self.slot, self.n
 
@@ -411,7 +413,7 @@ class Acquire:
 
     def _find_orphan(self, now_us: int, cursor: str = "") -> None:
         """Find and release a grant of this key whose own lease outlives the session (R9)."""
-        self._state = _State.FINDING_ORPHAN
+        self._state = State.FINDING_ORPHAN
         key = (self.session.session_id, self.slot, self.n)
         report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
         resource, _, limit = by_strictness(self.claims)[0]
@@ -463,9 +465,9 @@ class Acquire:
         return OutcomeUnknown(why)
 
     def _finish(self, result: AcquireResult | RaftlockError) -> None:
-        if self._state is _State.DONE:
+        if self._state is State.DONE:
             return
-        self._state = _State.DONE
+        self._state = State.DONE
         if self._call is not None and not self._call.over:
             self.client.calls.finish(self._call)
         # Break the reference cycle through the call's callbacks.

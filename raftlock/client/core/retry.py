@@ -22,6 +22,7 @@ from raftlock.client.errors import (
     refusal_of,
 )
 from raftlock_wire.answers import Answer, NoQuorum, Overloaded
+from raftlock_wire.link import Sender
 from raftlock_wire.messages import Op
 from raftlock_wire.reading import Array, id_of, read_answer
 from raftlock_wire.shards import explained
@@ -67,6 +68,10 @@ class Call(Struct, eq=False):
     """Expire instead of retrying when an attempt gets no response."""
     on_rejected: Callable[[Call, RaftlockError], None] | None = None
     """Tells a waiting caller that the nodes reject this client's API key."""
+    sender: Sender | None = None
+    """On a gateway's link: whose request it is."""
+    is_urgent: bool = False
+    """On a gateway's link: whether it keeps or frees a lock."""
     first_us: int = 0
     """When the first attempt was sent."""
     attempts: int = 0
@@ -74,6 +79,8 @@ class Call(Struct, eq=False):
     """The number of attempts that a node refused outright, and that thus had no effect (R4)."""
     why: str = ""
     """The reason for the last such refusal."""
+    refusal: Answer | None = None
+    """The last such refusal."""
     over_rate: QuotaExceeded | None = None
     """The last response, if it says that the principal has exceeded its requests per second."""
     due_us: int = 0
@@ -136,7 +143,7 @@ class Calls:
         self.attempt_timeout_us = ATTEMPT_TIMEOUT_US
         """It grows while responses are slow. Otherwise a client would abandon every renewal."""
         self._attached: set[int] = set()
-        self.outbox: list[Request] = []
+        self.outbox: list[Any] = []
         self.now_us = 0
         """The time of the client's latest input."""
 
@@ -214,6 +221,9 @@ class Calls:
         self._attempts[request_id] = call
         request = call.build(request_id)
         call.code = request[0] if isinstance(request, tuple) else request.code
+        self._put(call.sender, request)
+
+    def _put(self, _sender: Sender | None, request: Request) -> None:
         self.outbox.append(request)
 
     def _can_send(self, call: Call) -> bool:
@@ -268,6 +278,7 @@ class Calls:
             call.over_rate = error if isinstance(error, QuotaExceeded) else None
         if isinstance(answer, Overloaded | NoQuorum):
             call.refused_attempts += 1
+            call.refusal = answer
             why = explained(answer.reason) if isinstance(answer, Overloaded) else answer.why
             call.why = f"no node accepted the request in time: {Status(answer.status).name} ({why})"
         if call.over_rate is not None:
@@ -305,7 +316,11 @@ class Calls:
 
     def probe(self) -> None:
         """Send a liveness probe. Any running node answers it at once; the content is ignored."""
-        self.outbox.append((int(Op.NODE_STATUS), self._next_id))
+        self.tell(lambda request_id: (int(Op.NODE_STATUS), request_id))
+
+    def tell(self, build: Callable[[int], Request]) -> None:
+        """Send a request once on this connection, and ignore its answer."""
+        self._put(None, build(self._next_id))
         self._next_id += 1
 
     def heard(self, now_us: int) -> None:

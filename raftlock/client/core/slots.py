@@ -15,6 +15,9 @@ class Slots[T]:
         self._free: list[int] = []
         """A heap of the used slots that are free again."""
 
+    def __len__(self) -> int:
+        return len(self._open)
+
     def take(self, acquire: T) -> tuple[int, int] | None:
         """Assign a slot. Return it with its next sequence number, or None if all are taken."""
         if self._free:

@@ -5,7 +5,7 @@ import contextlib
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from typing import cast
+from typing import Any, cast
 
 from msgspec import ValidationError, convert
 
@@ -49,18 +49,12 @@ def check_hello(answer: Answer) -> Welcome:
 class Connection(asyncio.Protocol):
     """The first frame resolves `hello`, and every later frame is passed to `received`."""
 
-    def __init__(
-        self,
-        received: Callable[[bytes], None],
-        access_key: str | None = None,
-        cluster_id: str | None = None,
-    ) -> None:
-        """With `cluster_id`, a node of another cluster refuses the hello."""
+    def __init__(self, received: Callable[[bytes], None], greeting: Request | None = None) -> None:
         loop = asyncio.get_running_loop()
         self.received = received
         self.on_activity: Callable[[], None] | None = None
         """Is called once, when data next arrives or the connection is lost."""
-        self._greeting = ClientSession.hello("raftlock-python", access_key, cluster_id)
+        self._greeting = greeting or ClientSession.hello("raftlock-python")
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
         self.hello: asyncio.Future[Answer] = loop.create_future()
@@ -70,9 +64,9 @@ class Connection(asyncio.Protocol):
         """Send the hello."""
         self._transport = cast("asyncio.Transport", transport)
         sock = transport.get_extra_info("socket")
-        if sock is not None:
+        if sock is not None and sock.family != socket.AF_UNIX:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.send([self._greeting])
+        self._transport.write(framed([self._greeting]))
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Resolve `lost`, and fail `hello` if it is still pending."""
@@ -129,11 +123,15 @@ class Connection(asyncio.Protocol):
         except Unavailable as error:
             self.hello.set_exception(error)
 
-    def send(self, messages: Sequence[Request]) -> None:
+    def encode(self, messages: Sequence[Any]) -> bytes:
+        """Return one frame of the core's outbox."""
+        return framed(messages)
+
+    def send(self, messages: Sequence[Any]) -> None:
         """Send messages. If the connection is lost they are dropped, and the core retries."""
         # uvloop raises on a write after the connection is lost but before `connection_lost`.
         if self._transport is not None and not self._transport.is_closing():
-            self._transport.writelines(frames(messages))
+            self._transport.writelines(frames(messages, self.encode))
 
     def abort(self) -> None:
         """Close the connection without flushing or a TLS shutdown."""
@@ -224,19 +222,21 @@ async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> v
         cast("asyncio.Transport", transport).abort()
 
 
-def frames(messages: Sequence[Request]) -> Iterator[bytes]:
+def framed(messages: Sequence[Any]) -> bytes:
+    """Encode an array as one frame."""
+    payload = pack_own(messages)
+    return len(payload).to_bytes(limits.FRAME_HEADER_SIZE, "big") + payload
+
+
+def frames(
+    messages: Sequence[Any], encode: Callable[[Sequence[Any]], bytes] = framed
+) -> Iterator[bytes]:
     """Yield the messages as frames, halving any batch that exceeds a frame's count or size limit."""
     if len(messages) <= limits.FRAME_MESSAGES_MAX:
-        frame = framed(messages)
+        frame = encode(messages)
         if len(frame) <= limits.FRAME_HEADER_SIZE + limits.FRAME_SIZE_MAX or len(messages) == 1:
             yield frame
             return
     half = len(messages) // 2
-    yield from frames(messages[:half])
-    yield from frames(messages[half:])
-
-
-def framed(messages: Sequence[Request]) -> bytes:
-    """Encode messages as one frame."""
-    payload = pack_own(messages)
-    return len(payload).to_bytes(limits.FRAME_HEADER_SIZE, "big") + payload
+    yield from frames(messages[:half], encode)
+    yield from frames(messages[half:], encode)

@@ -6,7 +6,6 @@ It chooses a node, follows the leader, detects dead connections and reconnects.
 import asyncio
 import contextlib
 import random
-import ssl
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -16,6 +15,7 @@ from raftlock.client.core.core import ClientSession
 from raftlock.client.errors import RaftlockError, Unauthenticated, Unavailable
 from raftlock.client.net.alarm import Alarm
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
+from raftlock.client.net.connector import Connector
 from raftlock.client.net.credential import Credential
 from raftlock.client.net.scout import LEADER_UNREACHABLE_S, Scout
 from raftlock.client.net.suspect import Suspect
@@ -91,7 +91,7 @@ class Link:
         core: ClientSession,
         endpoints: Sequence[str],
         rng: random.Random,
-        tls: ssl.SSLContext | None,
+        connector: Connector,
         access_key: AccessKey,
         guide: Guide,
         shard: int,
@@ -99,12 +99,12 @@ class Link:
         self._core = core
         self._guide = guide
         self.shard = shard
-        self._tls = tls
+        self._connector = connector
         self.credential = Credential(access_key)
         self._endpoints = endpoints
         self._rng = rng
         self._dialer = Dialer()
-        self._scout = Scout(tls)
+        self._scout = Scout(connector)
         self._suspect = Suspect()
         self._position = 0
         """The place in the rotation of addresses."""
@@ -244,11 +244,12 @@ class Link:
             timeout_s = self._connect_timeout_s(known, earlier)
             # Skip it only once, since it may be the only reachable node.
             follows, came_from, wanted, left = wanted is not None, left, None, ""
-            wire = Connection(self._received, key, self._expected(endpoint, follows=follows))
+            expected = self._expected(endpoint, follows=follows)
+            wire = self._connector.connection(self._received, key, expected)
             began, rejected, is_outdated = loop.time(), False, False
             try:
                 async with asyncio.timeout(timeout_s) as limit:
-                    await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
+                    await self._connector.open(wire, endpoint, self._dialer)
                     # Only now is the name resolved, and the number of its addresses known.
                     timeout_s = self._connect_timeout_s(known, earlier)
                     limit.reschedule(began + timeout_s)
@@ -358,10 +359,10 @@ class Link:
         """Replace the connection before its token expires, but only with one that the node has accepted."""
         while self.credential.can_be_refreshed:
             key = await self.credential.successor()
-            wire = Connection(self._received, key, self._core.cluster_id)
+            wire = self._connector.connection(self._received, key, self._core.cluster_id)
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
+                    await self._connector.open(wire, endpoint, self._dialer)
                     answer = await wire.hello
                 welcome = check_hello(answer)
                 await self._wait_until_idle()
@@ -412,7 +413,7 @@ class Link:
         led_at = loop.time()
         leader_checked_at = max(led_at, self._follow_from)
         probed_at: float | None = None
-        partial_size = 0
+        partial_size, stays = 0, self._connector.stays_with(endpoint)
         left_s = CHECK_INTERVAL_S
         while True:
             try:
@@ -434,9 +435,13 @@ class Link:
                 probed_at, left_s = now, PROBE_S
                 self._core.calls.probe()
                 self.flush()
+            elif stays:
+                probed_at, left_s = None, CHECK_INTERVAL_S
             elif (left_s := probed_at + max(PROBE_S, 2 * round_trip_s, patience_s) - now) <= 0:
                 self.failures[endpoint] = f"{endpoint}: {_SILENT}"
                 return _SILENT
+            if stays:
+                continue
             if self._core.leader_id or not self._core.busy:
                 led_at = now
             elif now - led_at >= max(LEADERLESS_S, 2 * round_trip_s):
@@ -448,7 +453,11 @@ class Link:
                 leader = self._core.wants_node
                 is_far = FAR_US < self._core.calls.round_trip_us < QUIET_WAIT_S * 1e6
                 if (
-                    (is_far or not self._core.calls.awaits_answer)
+                    (
+                        is_far
+                        or self._connector.moves_when_busy
+                        or not self._core.calls.awaits_answer
+                    )
                     and leader
                     and (leader in self._endpoints or self._scout.has_reached(leader))
                     and await self._drain()

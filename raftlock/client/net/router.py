@@ -1,9 +1,7 @@
 """A client's connections, one for each shard that it uses. An unsharded cluster is shard 0 of 1."""
 
 import asyncio
-import os
 import random
-import ssl
 from collections.abc import Callable, Container, Sequence
 from typing import TYPE_CHECKING
 
@@ -13,9 +11,9 @@ from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle
 from raftlock.client.core.retry import REQUESTS_MAX
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, TooManyRequests, Unavailable
+from raftlock.client.net.connector import Connector
 from raftlock.client.net.credential import Credential
 from raftlock.client.net.reconnect import Link
-from raftlock_wire import limits
 from raftlock_wire.answers import ShardWelcome, Welcome
 
 if TYPE_CHECKING:
@@ -45,14 +43,12 @@ class Router:
     def __init__(
         self,
         endpoints: Sequence[str],
-        session_ttl_ms: int,
-        tls: ssl.SSLContext | None,
+        connector: Connector,
         access_key: AccessKey,
     ) -> None:
         self.rng = random.SystemRandom()
         self._endpoints = self.rng.sample(endpoints, len(endpoints))
-        self._session_ttl_ms = session_ttl_ms
-        self._tls = tls
+        self._connector = connector
         self._access_key = access_key
         self._links: dict[Link, None] = {}
         """Those of the channels and of the watches."""
@@ -118,17 +114,13 @@ class Router:
         return channel
 
     def _new_channel(self, shard: int) -> Channel:
-        core = ClientSession(
-            rng=self.rng,
-            nonces=lambda: os.urandom(limits.NONCE_SIZE),
-            session_ttl_ms=self._session_ttl_ms,
-        )
+        core = self._connector.core(self.rng)
         return Channel(core, self.link(core, shard))
 
     def link(self, core: ClientSession, shard: int) -> Link:
         """Return a new link to a shard, not yet started. End it with `drop`."""
         endpoints = self.rng.sample(self._endpoints, len(self._endpoints))
-        link = Link(core, endpoints, self.rng, self._tls, self._access_key, self, shard)
+        link = Link(core, endpoints, self.rng, self._connector, self._access_key, self, shard)
         if self.set is not None:
             # A new shard must not have to wait for the identity provider.
             link.credential.adopt(self._credential)
@@ -220,7 +212,7 @@ class Router:
         if (found := report.map) is not None:
             self.home, count = found.shard, len(found.routes)
             self.set = ShardSet(
-                found, self._endpoints, self.rng, self._tls, self._links, self._moved
+                found, self._endpoints, self.rng, self._connector, self._links, self._moved
             )
             self.set.directory.learn(found, report.endpoint)
         if count != self.count:

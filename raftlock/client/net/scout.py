@@ -1,10 +1,9 @@
 """Finds out whether an advertised address can be reached, while the client goes on using its connection."""
 
 import asyncio
-import ssl
 
 from raftlock.client.errors import Unavailable
-from raftlock.client.net.connection import fetch_status
+from raftlock.client.net.connector import Connector
 from raftlock_wire.errors import WireError
 
 LEADER_UNREACHABLE_S = 60.0
@@ -18,8 +17,8 @@ class Scout:
     connection to find that out would renew no lock until the attempt timed out.
     """
 
-    def __init__(self, tls: ssl.SSLContext | None) -> None:
-        self._tls = tls
+    def __init__(self, connector: Connector) -> None:
+        self._connector = connector
         self._address = ""
         self._attempt: asyncio.Task[None] | None = None
 
@@ -43,7 +42,7 @@ class Scout:
     async def _reach(self, address: str) -> None:
         while True:
             try:
-                await fetch_status(address, tls=self._tls)
+                await self._connector.reach(address)
             except OSError, Unavailable, WireError, ValueError:
                 await asyncio.sleep(LEADER_UNREACHABLE_S)
             else:

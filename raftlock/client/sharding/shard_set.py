@@ -3,11 +3,11 @@
 import asyncio
 import math
 import random
-import ssl
 from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
 from raftlock.client.net.connection import Connection
+from raftlock.client.net.connector import Connector
 from raftlock.client.sharding.directory import Directory, Source
 from raftlock.client.sharding.survey import Report, successor, survey
 from raftlock.transport.dialer import Dialer
@@ -40,7 +40,7 @@ class ShardSet:
         first: ShardMap,
         endpoints: Sequence[str],
         rng: random.Random,
-        tls: ssl.SSLContext | None,
+        connector: Connector,
         links: Collection[Link],
         moved: Callable[[Report], None],
     ) -> None:
@@ -48,7 +48,7 @@ class ShardSet:
         self.directory = Directory(first, endpoints, rng.random())
         self._count = len(first.routes)
         self._rng = rng
-        self._tls = tls
+        self._connector = connector
         self._links = links
         self._moved = moved
         self._dialer = Dialer()
@@ -108,7 +108,7 @@ class ShardSet:
         if loop.time() > self._next_survey_s + SURVEY_PAUSE_MAX_S:
             self._pause_s = SURVEY_PAUSE_MIN_S
         try:
-            reports = await survey(self.directory, sources, self._dialer, self._tls, key)
+            reports = await survey(self.directory, sources, self._dialer, self._connector, key)
         finally:
             self._surveying = None
         self._next_survey_s = loop.time() + self._pause_s * (0.5 + self._rng.random())

@@ -1,12 +1,12 @@
 """Fetches the map of a set again, from whichever node answers first."""
 
 import asyncio
-import ssl
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftlock.client.errors import Refused, Unavailable
-from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello
+from raftlock.client.net.connection import CONNECT_TIMEOUT_S, check_hello
+from raftlock.client.net.connector import Connector
 from raftlock.client.sharding.directory import Directory, Source
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.errors import WireError
@@ -29,7 +29,7 @@ async def survey(
     directory: Directory,
     sources: Sequence[Source],
     dialer: Dialer,
-    tls: ssl.SSLContext | None,
+    connector: Connector,
     key: str | None,
 ) -> list[Report]:
     """Ask until a node answers that belongs to the directory's set and has seen it form, or all have been asked."""
@@ -39,7 +39,7 @@ async def survey(
     try:
         while unasked or asking:
             if unasked:
-                asking.add(asyncio.create_task(_ask(dialer, *unasked.pop(), tls, key)))
+                asking.add(asyncio.create_task(_ask(dialer, *unasked.pop(), connector, key)))
             done, asking = await asyncio.wait(
                 asking, timeout=STAGGER_S, return_when=asyncio.FIRST_COMPLETED
             )
@@ -75,13 +75,13 @@ async def _ask(
     dialer: Dialer,
     endpoint: str,
     cluster_id: str | None,
-    tls: ssl.SSLContext | None,
+    connector: Connector,
     key: str | None,
 ) -> Report | None:
-    wire = Connection(lambda _: None, key, cluster_id)
+    wire = connector.connection(lambda _: None, key, cluster_id)
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            await dialer.connect(lambda: wire, endpoint, tls)
+            await connector.open(wire, endpoint, dialer)
             answer = await wire.hello
         return Report(endpoint, shard_map(check_hello(answer)))
     except OSError, WireError, Unavailable, Refused:

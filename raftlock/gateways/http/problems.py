@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raftlock.gateways.core import errors
 from raftlock.gateways.http import views
-from raftlock.gateways.local import errors
 
 CONTENT_TYPE = "application/problem+json"
 URN = "urn:raftlock:problem:"
@@ -64,7 +64,6 @@ KINDS = {
 _OWN_DETAILS: dict[type[Exception], str] = {
     errors.GrantLost: "the lock that this request acquired has since been released or has expired; acquire it again (with a new Idempotency-Key, if you use one)",
     errors.KeyReused: "the Idempotency-Key was already used with a different body; use a new key",
-    errors.KeySessionExpired: "the session for this Idempotency-Key has expired",
     errors.SeveralHolders: "the lock has several holders; send the lockToken of the one that you mean",
     errors.WaitUnconfirmed: "the cluster has not confirmed how the wait ended; retry with the same Idempotency-Key",
 }

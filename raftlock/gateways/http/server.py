@@ -1,4 +1,4 @@
-"""A node's HTTP server: its lifecycle, and the checks, timing and counting that all requests share."""
+"""The HTTP port: the checks, timing and counting that all requests share."""
 
 import asyncio
 import logging
@@ -7,37 +7,31 @@ import time
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
-from typing import Any, cast
+from typing import Any
 
-from raftlock.audit import Oldest
+from raftlock.gateways.backend import Backend
+from raftlock.gateways.core.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.http.callers import ApiConnection, forwarded_address
 from raftlock.gateways.http.endpoints.audit import RecordsHandler
 from raftlock.gateways.http.endpoints.health import NodeHandlers
 from raftlock.gateways.http.endpoints.locks import NO_STORE, LockHandlers
 from raftlock.gateways.http.endpoints.watch import WatchHandler
 from raftlock.gateways.http.parsing.fields import show
-from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import CONTENT_TYPE, Problem, problem_of
 from raftlock.gateways.http.routes import Routes
-from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
-from raftlock.gateways.local.model import Caller
 from raftlock.gateways.net.guard import Guards
 from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.net.http1 import Request, Response, header_lines
-from raftlock.gateways.ports import Priority
-from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web.handlers import PageHandlers
-from raftlock.gateways.web.visit import OwnNode
-from raftlock.replica.access.authorization import Rights
 from raftlock.telemetry import logs
-from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
+from raftlock.telemetry.metrics import HTTP_REASONS
+from raftlock.telemetry.samples import Samples
+from raftlock.transport.hosts import Networks
 
 log = logging.getLogger("raftlock.http")
 
 STOP_TIMEOUT_S = 1.0
-FINISH_TIMEOUT_S = 3.0
-"""How long a stopping node lets requests finish. One that it cuts off has an unknown outcome."""
 CALLER_LEFT = 499
 """The status recorded for a request whose client disconnected, as in nginx."""
 BAD_EXPECTATION = Response(
@@ -46,77 +40,47 @@ BAD_EXPECTATION = Response(
     b"the only supported Expect is 100-continue\n",
 )
 REQUEST_ID_SIZE_MAX = 128
-CONNECTIONS_OPEN = "raftlock_client_connections_open"
 _EXPECTATIONS = (b"", b"100-continue")
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-
-clock_s = partial(time.clock_gettime, _CLOCK)
-"""Reads a clock that includes system suspend where possible, so that a suspend cannot extend a lease."""
 
 
 class HttpServer:
-    """Serves HTTP for one node."""
+    """Serves a worker's HTTP port."""
 
-    def __init__(self, node: HttpHost) -> None:
-        self._node = node
-        self._router = Router(
-            node,
-            own=node.config.shard,
-            count=node.config.shard_count,
-            name="http",
-            key_namespace=b"raftlock-http-1",
-            admit=self._admit,
-            clock=clock_s,
-            count_requests=self._count_requests,
-        )
-        exposition = Exposition(self._samples) if node.config.metrics == "on" else None
+    def __init__(
+        self, backend: Backend, connections_max: int, samples: Callable[[], Samples]
+    ) -> None:
+        """`samples` returns the worker's metrics, apart from those of this port."""
+        self._backend = backend
+        self._router = router = backend.router
+        self._more_samples = samples
+        self._loop = asyncio.get_running_loop()
+        order = backend.order
         self._routes = Routes()
-        LockHandlers(self._router).add_to(self._routes)
-        WatchHandler(self._router, node.descriptors).add_to(self._routes)
-        RecordsHandler(self._router, self._oldest_record).add_to(self._routes)
-        NodeHandlers(node, self._router, exposition).add_to(self._routes)
-        self._hosts = HostCheck(node.config)
-        own = OwnNode(node.config.node_id, node.config.shard)
-        PageHandlers(self._router, self._hosts, self._identify, own).add_to(self._routes)
-        connection = partial(
-            ApiConnection,
-            serve=self._start,
-            proxies=node.config.proxies,
-            caller_left=self._router.caller_left,
-        )
-        self._guards = Guards(connection, self._refused, node.descriptors)
-        self._close_port: Callable[[], None] | None = None
+        LockHandlers(backend).add_to(self._routes)
+        WatchHandler(backend, watches_max=connections_max // 4).add_to(self._routes)
+        RecordsHandler(router).add_to(self._routes)
+        NodeHandlers(backend, self._samples).add_to(self._routes)
+        self._hosts = HostCheck(order)
+        PageHandlers(backend, self._hosts).add_to(self._routes)
+        proxies = Networks.parse(order.trusted_proxies)
+        connection = partial(ApiConnection, serve=self._start, proxies=proxies, backend=backend)
+        self._guards = Guards(connection, self.refused, connections_max)
+        self.incoming = self._guards.incoming
         self._running: set[asyncio.Task[Any]] = set()
         self._answered: dict[tuple[str, int], int] = {}
         self._durations: dict[str, Histogram] = {}
+        self._refusals = dict.fromkeys(HTTP_REASONS, 0)
 
-    # Lifecycle
-
-    async def start(self) -> None:
-        """Start listening, or raise OSError."""
-        self._loop = asyncio.get_running_loop()
-        self._close_port = await self._node.listen_http(self._guards.incoming, self._refused)
-
-    def _refused(self, address: str, reason: str, why: str) -> None:
-        self._node.count_http_refusal(reason)
-        self._node.warn("client_refused", address=address, reason=reason, why=why)
-
-    def evict(self) -> bool:
-        """Close an idle connection to free its descriptor. Return whether there was one."""
-        return self._guards.evict()
-
-    async def withdraw(self) -> None:
-        """Withdraw the waiting acquires, and let the other requests finish, before the node stops."""
-        await self._router.withdraw(within_s=FINISH_TIMEOUT_S)
+    def refused(self, address: str, reason: str, why: str) -> None:
+        """Count and log a connection that was refused or dropped."""
+        self._refusals[reason] += 1
+        self._backend.warn("client_refused", address=address, reason=reason, why=why)
 
     async def stop(self) -> None:
-        """Stop listening, and cancel the requests in progress."""
-        if self._close_port is not None:
-            self._close_port()
+        """Close the connections, and cancel the requests in progress."""
         await self._wait_for_requests()
         await self._guards.close()
         await self._wait_for_requests()
-        await self._router.stop()
 
     async def _wait_for_requests(self) -> None:
         if self._running:
@@ -124,23 +88,11 @@ class HttpServer:
 
     # Requests
 
-    async def _identify(self, caller: Caller) -> tuple[str, Rights | None]:
-        """Return the principal and the rights of a visitor of the web page, or raise `NotServed`."""
-
-        def of_connection(conn_id: int) -> tuple[str, Rights | None]:
-            replica = self._node.replica
-            origin = None if replica is None else replica.clients.local.get(conn_id)
-            if origin is None:
-                raise NotServed(unknown=False, why="the node dropped the request")
-            return origin.principal, origin.rights
-
-        return await self._router.local.authenticate(caller, of_connection)
-
     def _start(self, request: Request) -> None:
         request_id = id_of(request)
         request.added_headers = b"X-Request-Id: %b\r\n" % request_id.encode()
         if request.error:
-            self._node.count_http_refusal("bad_http")
+            self._refusals["bad_http"] += 1
             why = f"malformed HTTP request: {request.error}"
             request.respond(_as_response(Problem("bad-request", why, field="request"), request_id))
         elif request.is_1_1 and request.headers.get(b"expect", b"").lower() not in _EXPECTATIONS:
@@ -165,7 +117,7 @@ class HttpServer:
                 response = self._refusal(request, request_id, error)
             except Exception:  # noqa: BLE001
                 response = _bug(request, request_id)
-            if self._node.draining:
+            if self._backend.supervisor.state.draining:
                 # The client's next connection goes to a node that stays.
                 request.keep_alive = False
             if response is not None and not request.status:
@@ -194,37 +146,9 @@ class HttpServer:
         if isinstance(error, Overloaded):
             # If kept alive, the connection would occupy part of the reserve.
             request.keep_alive = False
-        if self._node.stopping and _proxy_may_retry(request, error):
+        if self._router.is_stopping and _proxy_may_retry(request, error):
             response.status = HTTPStatus.TOO_EARLY
         return response
-
-    def _admit(self, shard: int, caller: Caller, priority: Priority) -> None:
-        if self._node.stopping:
-            # The node refuses only new connections, and a waiter that came now would not be withdrawn.
-            raise NotServed(unknown=False, why="this node is being stopped")
-        descriptors = self._node.descriptors
-        requests, requests_max = descriptors.http_requests, descriptors.http_requests_max(priority)
-        # Requests for a shard that is down pile up, and must leave room for the others'.
-        share = requests_max // 2 if self._router.count > 1 else requests_max
-        if requests >= requests_max:
-            counted = f"{requests_max} requests"
-        elif requests >= share and self._router.requests_of(shard, requests) >= share:
-            counted = f"{share} requests for shard {shard}"
-        else:
-            return
-        what = (
-            "blocking acquires and watches" if priority is Priority.WAIT else "this kind of request"
-        )
-        why = f"{counted} are in progress on this node, which is its limit for {what}"
-        self._node.warn("http_refused", address=caller.address, reason="overloaded", why=why)
-        raise Overloaded(unknown=False, why=why, retry_after_ms=1_000)
-
-    def _count_requests(self, change: int) -> None:
-        self._node.descriptors.http_requests += change
-
-    def _oldest_record(self) -> Oldest | None:
-        replica = self._node.replica
-        return None if replica is None else replica.recorder.oldest
 
     def _check_host(self, request: Request) -> None:
         host = request.header(b"host") or ""
@@ -232,7 +156,7 @@ class HttpServer:
             return
         why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
         address = forwarded_address(request) or request.connection.guard.address
-        self._node.warn("http_refused", address=address, reason="host", why=why)
+        self._backend.warn("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
 
     # Metrics and tracing
@@ -246,11 +170,11 @@ class HttpServer:
         histogram.observe(took_us)
 
     def _samples(self) -> Samples:
-        samples = self._node.samples()
-        attached = cast("int", samples[CONNECTIONS_OPEN][()])
         return {
-            **samples,
-            CONNECTIONS_OPEN: {(): attached - self._router.local.idle_connections},
+            **self._more_samples(),
+            "raftlock_http_connections_refused_total": {
+                (reason,): count for reason, count in self._refusals.items()
+            },
             "raftlock_http_requests_total": {
                 (route, f"{code:d}"): count for (route, code), count in self._answered.items()
             },
@@ -271,7 +195,7 @@ class HttpServer:
             method=request.method,
             route=route,
             code=f"{request.status:d}",
-            conn=request.caller.conn if request.caller is not None else 0,
+            address=forwarded_address(request) or request.connection.guard.address,
             request_id=request_id,
         )
 

@@ -3,7 +3,8 @@
 import time
 from typing import Any
 
-from raftlock.gateways.local.model import Description, Forcing, LockInfo
+from raftlock.gateways.cluster.model import Description, LockInfo
+from raftlock_wire.answers import Forcing
 from raftlock_wire.messages import GrantState
 from raftlock_wire.watching import Change
 

@@ -7,23 +7,12 @@ cannot lock others out.
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Protocol, cast
+from typing import cast
 
 from raftlock.transport.connections import LINGER_S, address_text, is_silence, tune
 from raftlock.transport.proxies import Proxied
 from raftlock.transport.tls import shown_name
 from raftlock_wire.limits import CLIENT_SILENCE_MS, HTTP_HEADER_TIMEOUT_S
-
-
-class ConnectionLimit(Protocol):
-    """How many connections a port has, and may have."""
-
-    http_connections: int
-    """Open connections, which the guards keep up to date."""
-
-    @property
-    def http_connections_max(self) -> int:
-        """Return the current limit on connections."""
 
 
 class Guarded(asyncio.Protocol):
@@ -45,12 +34,12 @@ class Guards:
         self,
         make_protocol: Callable[[Guard], Guarded],
         refused: Callable[[str, str, str], None],
-        limit: ConnectionLimit,
+        connections_max: int,
     ) -> None:
         """`refused` is called with the address, a metric label and a message for each refused or dropped connection."""
         self.make_protocol = make_protocol
         self.refused = refused
-        self._limit = limit
+        self._connections_max = connections_max
         self._open: set[Guard] = set()
         self.evictable: OrderedDict[Guard, None] = OrderedDict()
         """Connections without a complete request, oldest first."""
@@ -64,12 +53,11 @@ class Guards:
 
     def admit(self, guard: Guard) -> bool:
         """Register a connection. Return False if there is no room for it."""
-        if len(self._open) >= self._limit.http_connections_max and not self.evict():
+        if len(self._open) >= self._connections_max and not self.evict():
             self.refused(guard.address, "limit", f"all {len(self._open)} HTTP connections are busy")
             return False
         self._open.add(guard)
         self.evictable[guard] = None
-        self._limit.http_connections = len(self._open)
         return True
 
     def evict(self) -> bool:
@@ -88,7 +76,6 @@ class Guards:
         guard.is_forgotten, guard.on_deadline = True, None
         self._open.discard(guard)
         self.evictable.pop(guard, None)
-        self._limit.http_connections = len(self._open)
 
     async def close(self) -> None:
         """Close all connections, without waiting for any client."""

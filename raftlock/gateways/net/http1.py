@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from email.utils import formatdate
 from functools import lru_cache, partial
 from http.client import responses
-from typing import Any
 
 from msgspec import Struct
 
@@ -66,8 +65,6 @@ class Request(Message, kw_only=True):
     """Header lines for whichever response it gets."""
     status: int = 0
     """That of the response, once it has begun."""
-    caller: Any = None
-    """For the handlers' use."""
     _is_chunked: bool = False
     _has_continued: bool = False
     _arrival: asyncio.Future[None] | None = None

@@ -1,11 +1,15 @@
 """The page's endpoints: its frame, its static files, the current view, and force-release."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Mapping
 from functools import partial
 from http import HTTPStatus
 from urllib.parse import parse_qsl
 
+from raftlock.gateways.backend import Backend
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.router import together
+from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.endpoints.locks import answer, read
 from raftlock.gateways.http.parsing import bodies
@@ -13,11 +17,8 @@ from raftlock.gateways.http.parsing.fields import up_to
 from raftlock.gateways.http.parsing.queries import query_of, shard
 from raftlock.gateways.http.problems import Problem, bad_field, problem_of
 from raftlock.gateways.http.routes import GET, POST, Routes
-from raftlock.gateways.local.errors import NotServed, Refused
-from raftlock.gateways.local.model import Caller
 from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.net.http1 import Request, Response, header_lines
-from raftlock.gateways.shards.router import Router, together
 from raftlock.gateways.web import safety
 from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
 from raftlock.gateways.web.views import charts, lock, nodes, search, shards
@@ -25,7 +26,6 @@ from raftlock.gateways.web.views.audit_budget import AuditBudget
 from raftlock.gateways.web.views.contention import Contention
 from raftlock.gateways.web.views.history import Histories
 from raftlock.gateways.web.visit import OwnNode, Visit
-from raftlock.replica.access.authorization import Rights
 from raftlock_wire.limits import NUMBER_MAX
 
 type View = tuple[str, dict[str, object]]
@@ -35,18 +35,12 @@ type View = tuple[str, dict[str, object]]
 class PageHandlers:
     """Serves the web page."""
 
-    def __init__(
-        self,
-        router: Router,
-        hosts: HostCheck,
-        identify: Callable[[Caller], Awaitable[tuple[str, Rights | None]]],
-        own: OwnNode | None,
-    ) -> None:
-        """`identify` returns a caller's principal and rights, or raises `NotServed`. A separate gateway has no `own`."""
-        self._router = router
+    def __init__(self, backend: Backend, hosts: HostCheck) -> None:
+        self._backend = backend
+        self._router = backend.router
         self._hosts = hosts
-        self._identify = identify
-        self._own = own
+        order = backend.order
+        self._own = own = OwnNode(order.node_id, order.shard) if order.node_id else None
         self._served_by = "node" if own else "gateway"
         budget = AuditBudget()
         self._contention = Contention(budget)
@@ -83,33 +77,30 @@ class PageHandlers:
         return _html(*await self.render_view(caller_of(request), request.query))
 
     async def render_view(
-        self, caller: Caller, raw_query: str
+        self, caller: Awaitable[Caller], raw_query: str
     ) -> tuple[bytes, int, dict[str, str]]:
         """Return a view's HTML, status and further headers."""
-        renderer = await self._renderer()
         visit, status = None, int(HTTPStatus.OK)
         headers: dict[str, str] = {}
         try:
-            visit = await self._begin(caller)
+            visit = self._begin(await caller)
             query = query_of(raw_query)
             visit = visit.on(self._shard_in_view(query, visit.shard))
             template, values = await self._view(visit, query)
         except (Problem, Refused, NotServed) as error:
-            # Only the texts are kept: an exception in a variable of this frame would be in a cycle with it.
             status, headers, (template, values) = self._failure(error)
         own_shard = self._own.shard if self._own and self._router.count > 1 else None
         values |= {"own": self._own, "own_shard": own_shard, "served_by": self._served_by}
+        renderer = await self._renderer()
         return renderer.render(template, visit=visit, **values), status, headers
 
-    async def _begin(self, caller: Caller) -> Visit:
-        if self._awaits_cluster():
-            raise Problem("unavailable", "this node has no cluster yet")
-        principal, rights = await self._identify(caller)
+    def _begin(self, caller: Caller) -> Visit:
+        principal, rights = caller.principal, self._backend.authenticator.rights(caller)
         own_shard = self._own.shard if self._own else None
         return Visit(self._router, own_shard or 0, own_shard, caller, principal, rights)
 
     def _awaits_cluster(self) -> bool:
-        return self._own is not None and not self._router.clients[self._own.shard].cluster_id()
+        return self._own is not None and not self._backend.supervisor.state.cluster_id
 
     def _shard_in_view(self, query: Mapping[str, str], default: int) -> int:
         if "lock" in query:
@@ -118,7 +109,7 @@ class PageHandlers:
         return default if chosen is None else chosen
 
     async def _view(self, visit: Visit, query: Mapping[str, str]) -> View:
-        if visit.must_sign_in or (query.get("view") == "sign-in" and not visit.caller.credentials):
+        if visit.must_sign_in or (query.get("view") == "sign-in" and not visit.caller.credential):
             await visit.confirm()
             return "sign_in", {"refusal": ""}
         if "lock" in query:
@@ -157,7 +148,7 @@ class PageHandlers:
         if ending.token is None:
             raise bad_field("lockToken", "this field is required", up_to(NUMBER_MAX))
         client = self._router.of(ending.resource)
-        _, ended = await client.force_release(ending, caller_of(request))
+        _, ended = await client.force_release(ending, await caller_of(request))
         return answer({"ended": ended})
 
     async def _renderer(self) -> Renderer:

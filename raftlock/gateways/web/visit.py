@@ -5,10 +5,11 @@ from dataclasses import dataclass, field, replace
 from time import time_ns
 from typing import NamedTuple
 
-from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.errors import InvalidCredentials, NotServed, Overloaded, Refused
-from raftlock.gateways.local.model import Caller, Members, NodeStatus
-from raftlock.gateways.shards.router import Router
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import Members, NodeStatus
+from raftlock.gateways.cluster.router import Router
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core.errors import InvalidCredentials, NotServed, Overloaded, Refused
 from raftlock.replica.access.authorization import Rights, denied
 from raftlock_wire.answers import Details
 from raftlock_wire.requests import Describe, ForceRelease, Request
@@ -49,7 +50,7 @@ class Visit:
         return replace(self, shard=shard, cluster=None, why_cut_off="", status={})
 
     @property
-    def client(self) -> LocalClient:
+    def client(self) -> ShardClient:
         """Return the client of the shard."""
         return self.router.clients[self.shard]
 

@@ -83,7 +83,8 @@ class Enforcement:
         if self.rules is None:
             return []
         refused: Refused = []
-        frame.reservations = releases = []
+        releases: list[Callable[[], None]] = []
+        frame.reservations = releases
         for sender, requests in origin.by_sender(frame.requests):
             if not origin.is_link:
                 refused += self._admit(origin.tenant, sender.principal, requests, releases)

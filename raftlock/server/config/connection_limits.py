@@ -23,16 +23,6 @@ class ConnectionLimits(NamedTuple):
     http: int
 
     @property
-    def http_requests(self) -> int:
-        """Return the requests in progress, including cancellations, at which blocking acquires are refused."""
-        return self.http // 2
-
-    @property
-    def http_watches(self) -> int:
-        """Return the limit on event streams, each of which is also a request in progress."""
-        return self.http // 4
-
-    @property
     def watches(self) -> int:
         """Return the limit on all watches, which lets every client have one."""
         return max(WATCHES_MAX, self.clients)

@@ -15,7 +15,7 @@ from raftlock.telemetry import logs
 from raftlock.transport.tls import BadPem, called, calling, earliest_expiry
 
 if TYPE_CHECKING:
-    from raftlock.gateways.etcd.order import Order
+    from raftlock.gateways.order import Order
 
 FIELDS = ("tls_cert", "tls_key", "tls_ca", "tls_client_ca")
 SOON_S = 14 * 86_400.0

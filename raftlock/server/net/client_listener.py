@@ -1,26 +1,29 @@
-"""Accepts or refuses connections from clients and from the etcd gateway, and passes their frames to the node."""
+"""Accepts or refuses connections from clients and from gateways, and passes their frames to the node."""
 
 import asyncio
 from typing import Protocol
 
-from raftlock.gateways.etcd.order import Identity
+from raftlock.gateways.order import Identity
 from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import Replica
 from raftlock.server.meter import Meter
-from raftlock.server.runtime.rlimit import Descriptors
 from raftlock.transport.client_connection import ClientConnection, GatewayConnection
 from raftlock.transport.connections import Closer, Connection
 from raftlock.transport.frames import why_too_large
-from raftlock.transport.ports import LocalNode
+from raftlock.transport.ports import ClientPort, LocalNode
 from raftlock_wire import limits
 from raftlock_wire.errors import FrameTooLarge
+
+GATEWAY = "gateway"
+"""The principal of the sessions of a node's own gateway."""
 
 
 class ClientHost(LocalNode, Protocol):
     """What the client port needs from the node."""
 
     meter: Meter
-    descriptors: Descriptors
+    clients_max: int
+    client_count: int
 
     @property
     def replica(self) -> Replica | None:
@@ -29,8 +32,8 @@ class ClientHost(LocalNode, Protocol):
     def refusal(self) -> tuple[str, str]:
         """Return why clients are refused now, as a metric label and a message, or two empty strings."""
 
-    def make_room_for_client(self) -> bool:
-        """Return whether another connection fits."""
+    def attach(self, port: ClientPort, *, is_gateway: bool = False) -> str:
+        """Admit a client or a node's gateway. Return the reason for refusing it, or ""."""
 
     def complain(self, address: str, reason: str, why: str) -> None:
         """Count and log a refused or dropped client."""
@@ -47,11 +50,22 @@ class ClientListener:
         """Create the protocol for a new connection."""
         return ClientConnection(self, closer=self._closer)
 
-    def from_gateway(self, identity: Identity) -> Connection:
-        """Create the protocol for a new connection from the etcd gateway."""
+    def from_gateway(self, identity: Identity | None) -> Connection:
+        """Create the protocol for a link of this node's gateway."""
+        identity = identity or Identity("local", GATEWAY)
         return GatewayConnection(
             self, closer=self._closer, address=identity.address, principal=identity.principal
         )
+
+    def from_member(self, connection: Connection, hello: bytes) -> None:
+        """Take over a connection of the peer port whose first frame opens a link."""
+        connection.principal = GATEWAY
+        connection.hand_over(
+            self,
+            frame_size_max=limits.FRAME_SIZE_MAX,
+            close_backlog_size=limits.WRITE_BUFFER_CLOSE_SIZE,
+        )
+        self.received(connection, hello)
 
     def tls_failed(self, address: str, why: str) -> None:
         """Report a failed TLS handshake."""
@@ -64,12 +78,15 @@ class ClientListener:
     def connected(self, connection: Connection) -> None:
         """Admit or refuse a client, and start its hello timeout."""
         reason, why = self._node.refusal()
-        if not why and not self._node.make_room_for_client():
-            reason, why = "limit", f"more than {self._node.descriptors.clients} connections"
+        # Only the client port makes a plain ClientConnection. A node never locks its own gateway out.
+        is_gateway = type(connection) is not ClientConnection
+        is_full = self._node.client_count >= self._node.clients_max
+        if is_full and not (why or isinstance(connection, GatewayConnection)):
+            reason, why = "limit", f"more than {self._node.clients_max} connections"
         if why:
             self._refuse(connection, reason, why)
             return
-        self._node.attach(connection)
+        self._node.attach(connection, is_gateway=is_gateway)
         self._node.meter.connections_accepted += 1
         asyncio.get_running_loop().call_later(
             limits.HELLO_TIMEOUT_MS / 1_000, self._check_hello, connection

@@ -1,7 +1,9 @@
 """Opens a listening port, with or without TLS."""
 
 import asyncio
-import os
+import contextlib
+import errno
+import socket
 import ssl
 from collections.abc import Callable
 from typing import Protocol
@@ -31,35 +33,71 @@ async def listen(
     proxies: Networks = NOBODY,
     bad_header: Callable[[str, str], None] | None = None,
 ) -> Listener:
-    """Listen, or raise an OSError that names the setting, the address and the reason.
+    """Listen, or raise an OSError that names the setting, the address and the reason. See `serve_on`."""
+    sockets = await asyncio.to_thread(bind, field, host, port)
+    return await serve_on(
+        sockets, incoming, tls=tls, refused=refused, proxies=proxies, bad_header=bad_header
+    )
+
+
+def bind(field: str, host: str, port: int) -> list[socket.socket]:
+    """Return a socket for each of a host's addresses. Raise an OSError like `listen`."""
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        with contextlib.ExitStack() as stack:
+            sockets = []
+            for family, address in dict.fromkeys((one[0], one[4]) for one in found):
+                try:
+                    sockets.append(one := stack.enter_context(socket.socket(family)))
+                except OSError as error:
+                    # `localhost` resolves to ::1 even on a system without IPv6.
+                    if error.errno != errno.EAFNOSUPPORT or len(found) == 1:
+                        raise
+                    continue
+                one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                if family == socket.AF_INET6:
+                    one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+                one.bind(address)
+            stack.pop_all()
+    except OSError as error:
+        raise OSError(
+            f"{field}: cannot listen on {host}:{port}: {error.strerror or error}"
+        ) from error
+    return sockets
+
+
+class _Servers(list[asyncio.Server]):
+    def close(self) -> None:
+        for server in self:
+            server.close()
+
+
+async def serve_on(
+    sockets: list[socket.socket],
+    incoming: Callable[[], asyncio.BaseProtocol],
+    *,
+    tls: Callable[[], ssl.SSLContext | None],
+    refused: Callable[[str, str], None],
+    proxies: Networks = NOBODY,
+    bad_header: Callable[[str, str], None] | None = None,
+) -> Listener:
+    """Accept connections on sockets that are bound.
 
     `refused` is called with the remote address and the reason when a TLS handshake fails, and
     `bad_header` likewise when one of the trusted `proxies` sends an invalid PROXY protocol header.
     """
-    try:
-        if tls() is not None or proxies:
-            paced_port = PacedPort(
-                tls,
-                incoming,
-                refused,
-                handshakes_max=handshakes_max(file_limit()),
-                proxies=proxies,
-                bad_header=bad_header,
-            )
-            await paced_port.listen(host, port, backlog=LISTEN_BACKLOG)
-            return paced_port
-        loop = asyncio.get_running_loop()
-        return await loop.create_server(incoming, host, port, backlog=LISTEN_BACKLOG)
-    except OSError as error:
-        # asyncio's message for a failed bind repeats the errno and the address.
-        message = error.strerror or str(error)
-        why = os.strerror(error.errno) if error.errno and error.errno > 0 else message
-        raise OSError(f"{field}: cannot listen on {host}:{port}: {why}") from error
-
-
-async def check_free(field: str, host: str, port: int) -> None:
-    """Raise an OSError like `listen` unless another process could listen at this address."""
-    listener = await listen(
-        field, host, port, asyncio.Protocol, tls=lambda: None, refused=lambda _address, _why: None
+    if tls() is None and not proxies:
+        serve = asyncio.get_running_loop().create_server
+        return _Servers(
+            [await serve(incoming, sock=one, backlog=LISTEN_BACKLOG) for one in sockets]
+        )
+    paced_port = PacedPort(
+        tls,
+        incoming,
+        refused,
+        handshakes_max=handshakes_max(file_limit()),
+        proxies=proxies,
+        bad_header=bad_header,
     )
-    listener.close()
+    paced_port.listen(sockets, backlog=LISTEN_BACKLOG)
+    return paced_port

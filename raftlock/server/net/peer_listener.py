@@ -14,10 +14,16 @@ from raftlock.storage import StorageError
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
 from raftlock_wire import limits
+from raftlock_wire.codec import array_header, pack
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Membership
+from raftlock_wire.requests import OpenLink
 
+_LINK_HELLO = (
+    array_header(1) + array_header(len(OpenLink.__struct_fields__) + 1) + pack(OpenLink.code)
+)
+"""How the first frame of a link begins."""
 CLAIMED_S = 5.0
 """An empty node refuses other clusters for this long after a member of its old one connects. Members retry much faster."""
 
@@ -39,6 +45,9 @@ class PeerPortHost(PeersHost, Protocol):
 
     def shard_asked(self, ask: handshake.ShardAsk) -> handshake.ShardTell:
         """Answer the leader of another shard. Raise BadFrame."""
+
+    def link_asked(self, connection: Connection, hello: bytes) -> None:
+        """Take over a connection on which the gateway of another shard's node opens a link."""
 
     def route_asked(
         self, connection: Connection, ask: handshake.RouteAsk
@@ -104,6 +113,10 @@ class PeerListener:
         """Pass on a member's frame, or handle a handshake request."""
         if connection.tag:
             self._node.peer_frame(connection, NodeId(connection.tag), payload)
+            return
+        if payload.startswith(_LINK_HELLO) and self._node.config.shard_count > 1:
+            self._open.pop(connection, None)
+            self._node.link_asked(connection, payload)
             return
         try:
             message = handshake.decode(payload)

@@ -7,9 +7,9 @@ from http.client import HTTPConnection
 import msgspec
 import pytest
 
-from raftlock.gateways.shards.link import Open
 from raftlock.replica import handshake
 from raftlock.transport.frames import frame
+from raftlock.upgrade.channels import Open
 from tests.e2e.node import wait_until
 from tests.e2e.shard_set import ShardSet
 from tests.e2e.test_cycles import acquire, call, get, left_by, start

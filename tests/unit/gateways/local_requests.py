@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
-from raftlock.gateways.local.errors import NotServed, Refused
-from raftlock.gateways.local.model import AcquireRequest, Caller, Claim
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import AcquireRequest, Claim
+from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore

@@ -7,19 +7,19 @@ import jsonschema
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-
-from raftlock.gateways.http.endpoints.locks import answer
-from raftlock.gateways.http.parsing import bodies, decoding, queries
-from raftlock.gateways.http.problems import Problem, bad_field
-from raftlock.gateways.http.schemas import SCHEMAS
 from raftlock.gateways.local.acquire import acquire_fields
-from raftlock.gateways.local.model import (
+
+from raftlock.gateways.cluster.model import (
     AcquireRequest,
     Claim,
     ForceReleaseRequest,
     Grant,
     ListRequest,
 )
+from raftlock.gateways.http.endpoints.locks import answer
+from raftlock.gateways.http.parsing import bodies, decoding, queries
+from raftlock.gateways.http.problems import Problem, bad_field
+from raftlock.gateways.http.schemas import SCHEMAS
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import ListBy

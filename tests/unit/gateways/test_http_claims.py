@@ -5,10 +5,10 @@ import json
 import jsonschema
 import pytest
 
+from raftlock.gateways.cluster.model import Claim
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.schemas import SCHEMAS
-from raftlock.gateways.local.model import Claim
 from raftlock_wire import limits
 from raftlock_wire.watching import Cursor
 

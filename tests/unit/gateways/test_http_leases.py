@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock.gateways.http.endpoints import locks
 from raftlock.gateways.http.problems import Problem, problem_of
-from raftlock.gateways.local.errors import NotServed, Refused
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import CALLER, GRANTED, UNKNOWN

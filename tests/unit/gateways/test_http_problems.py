@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from raftlock.gateways.cluster.model import Holder
+from raftlock.gateways.core import errors
 from raftlock.gateways.http.problems import KINDS, URN, problem_of
-from raftlock.gateways.local import errors
-from raftlock.gateways.local.model import Holder
 
 HOLDER = {"holder": {"clientId": "ann", "lockToken": 7, "acquiredAt": 5}}
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.gateways.local.errors import NotServed, Refused
-from raftlock.gateways.local.model import Lease
+from raftlock.gateways.cluster.model import Lease
+from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import (

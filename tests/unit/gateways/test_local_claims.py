@@ -2,12 +2,12 @@
 
 import pytest
 
-from raftlock.gateways.local import errors
-from raftlock.gateways.local.model import (
+from raftlock.gateways.cluster.model import (
     Claim,
     Grant,
     MetadataRequest,
 )
+from raftlock.gateways.core import errors
 from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import CALLER, described, info, order

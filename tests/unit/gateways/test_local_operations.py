@@ -5,9 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.gateways.local import errors
-from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.model import (
+from raftlock.gateways.cluster.model import (
     AuditPage,
     AuditRequest,
     CheckResult,
@@ -22,6 +20,8 @@ from raftlock.gateways.local.model import (
     MetadataRequest,
     ReleaseResult,
 )
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core import errors
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import CALLER, described, info
@@ -32,7 +32,7 @@ ALL_RECORDS = AuditRequest(1, 0, None, None, None, None, None, None, None, 10)
 OK = (Status.OK, True)
 NOT_HELD = (Status.NOT_HELD, True, 77)
 
-type Operation = Callable[[LocalClient], Awaitable[Any]]
+type Operation = Callable[[ShardClient], Awaitable[Any]]
 OPERATIONS: dict[str, Operation] = {
     "renew": lambda client: client.renew(GRANT, CALLER),
     "release": lambda client: client.release(GRANT, CALLER),

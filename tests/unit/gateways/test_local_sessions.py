@@ -4,11 +4,12 @@ import asyncio
 import secrets
 
 import pytest
-
-from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.connection import LocalConnection
-from raftlock.gateways.local.errors import Cancelled, NotServed
-from raftlock.gateways.local.model import Caller, Claim, Grant
+
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import Claim, Grant
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core.errors import Cancelled, NotServed
 from raftlock.testing.fixture.node import MemoryNode
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -175,7 +176,7 @@ class Service:
         self.node = MemoryNode("127.0.0.1:1")
         self.nonces = []
         self.timing = {"clock": asyncio.get_running_loop().time, "jitter": lambda: 0.5}
-        self.client = LocalClient(
+        self.client = ShardClient(
             lambda caller: LocalConnection(self.node, caller, **self.timing),
             name="test",
             key_namespace=b"test",

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.gateways.local.errors import NotHeld, NotServed, Refused, WaitTimedOut
-from raftlock.gateways.local.model import Holder
+from raftlock.gateways.cluster.model import Holder
+from raftlock.gateways.core.errors import NotHeld, NotServed, Refused, WaitTimedOut
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import (

@@ -5,14 +5,14 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-
-from raftlock.gateways.http.server import HttpServer
-from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.errors import NotServed, Overloaded
-from raftlock.gateways.local.model import AuditPage
-from raftlock.gateways.ports import Priority
 from raftlock.gateways.shards import audit, inbound, link
 from raftlock.gateways.shards.connection import RoutedConnection
+
+from raftlock.gateways.cluster.budget import Priority
+from raftlock.gateways.cluster.model import AuditPage
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core.errors import NotServed, Overloaded
+from raftlock.gateways.http.server import HttpServer
 from raftlock.server.config.load import config_from
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import CALLER, GRANTED, NO_QUORUM, order, until_asked
@@ -24,7 +24,7 @@ ATTACHED = (Status.OK, True, SESSION, 60_000, 0)
 
 def routed(core):
     clock = asyncio.get_running_loop().time
-    return LocalClient(
+    return ShardClient(
         lambda caller: RoutedConnection(
             core, caller, clock=clock, jitter=lambda: 0.5, label="shard 1: ", cluster_id="c"
         ),

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftlock.gateways.local.model import GetResult, LockPage, Members
+from raftlock.gateways.cluster.model import GetResult, LockPage, Members
+from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.net.hosts import HostCheck
-from raftlock.gateways.shards.router import Router
 from raftlock.gateways.web import wording
 from raftlock.gateways.web.views import charts, history, nodes, search
 from raftlock.locks.listing import FROM_THE_START

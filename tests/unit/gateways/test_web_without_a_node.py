@@ -5,9 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftlock.gateways.local.errors import InvalidRequest, NotServed
-from raftlock.gateways.local.model import AcquireRequest, Caller, Claim
-from raftlock.gateways.shards.router import Router
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import AcquireRequest, Claim
+from raftlock.gateways.cluster.router import Router
+from raftlock.gateways.core.errors import InvalidRequest, NotServed
 from raftlock.gateways.web.handlers import PageHandlers
 from raftlock.testing.fixture.node import MemoryNode
 from raftlock_wire.shards import shard_of

@@ -5,8 +5,9 @@ import selectors
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.connection import LocalConnection
+
+from raftlock.gateways.cluster.shard import ShardClient
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op
@@ -108,10 +109,10 @@ class ScriptedCore:
         asyncio.get_running_loop().call_soon(port.send, pack([1, message]))
 
 
-def gateway(core: ScriptedCore, *, cluster_id: str = "cluster") -> LocalClient:
+def gateway(core: ScriptedCore, *, cluster_id: str = "cluster") -> ShardClient:
     """Return a gateway to a scripted core, in the running loop's time."""
     clock = asyncio.get_running_loop().time
-    return LocalClient(
+    return ShardClient(
         lambda caller: LocalConnection(core, caller, clock=clock, jitter=lambda: 0.5),
         name="test",
         key_namespace=b"test",

@@ -4,9 +4,10 @@ import json
 from collections.abc import Container, Sequence
 from typing import Any
 
+from raftlock.gateways.local.acquire import acquire_fields
+
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
-from raftlock.gateways.local.acquire import acquire_fields
 from raftlock.locks import VERSIONS, LockTable, listing
 from raftlock.locks.operations import OPERATIONS
 from raftlock.raft import (

@@ -74,8 +74,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}._accept_offer",
-                "    self._state = _State.ACCEPTING",
-                "    self._state = _State.ACCEPTING\n"
+                "    self._state = State.ACCEPTING",
+                "    self._state = State.ACCEPTING\n"
                 "    self._make_handle(token, 0, now_us + self.ttl_ms * 1_000, now_us)\n"
                 "    return",
             ),
@@ -205,10 +205,10 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}._find_orphan",
-                "    self._state = _State.FINDING_ORPHAN",
+                "    self._state = State.FINDING_ORPHAN",
                 "    self._finish(self._report or AcquireResult(status=Status.SESSION_EXPIRED))\n"
                 "    return\n"
-                "    self._state = _State.FINDING_ORPHAN",
+                "    self._state = State.FINDING_ORPHAN",
             ),
         ),
         directed="unit/client/core/test_client_event_counts.py::test_an_acquire_whose_session_expired_looks_for_its_grant",

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Protocol
 
 from raftlock.gateways.etcd.net import limits
@@ -27,12 +26,6 @@ class Warn(Protocol):
     def __call__(self, event: str, /, **fields: object) -> None: ...
 
 
-@dataclass
-class _ConnectionLimit:
-    http_connections_max: int
-    http_connections: int = 0
-
-
 class Server:
     """Serves gRPC and JSON on the connections of a listener that the caller opens.
 
@@ -51,7 +44,7 @@ class Server:
         self._warn = warn
         self._grpc = GrpcApi(services)
         self._json = JsonApi(services, hosts, self._refused)
-        limit = _ConnectionLimit(connections_max)
+        limit = connections_max
         guards = Guards(lambda guard: _Switch(guard, self._connection), self._refused, limit)
         self.port = Port(guards, Memory(), Calls(), self._refused)
 

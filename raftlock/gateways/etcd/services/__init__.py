@@ -1,8 +1,5 @@
 """The part of etcd's API that lock and election clients use, and the paths at which it is served."""
 
-from functools import partial
-
-from raftlock.gateways.etcd.order import Members, Order, connect
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Method, Page, Services, Streaming, Unary
 from raftlock.gateways.etcd.services.cluster import ClusterService
@@ -15,6 +12,7 @@ from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.gateways.etcd.services.watches import WatchService
 from raftlock.gateways.etcd.upstream.client import Upstream
 from raftlock.gateways.etcd.upstream.pool import Dial
+from raftlock.gateways.order import Members, Order
 
 CLOSE_TIMEOUT_S = 2.0
 
@@ -22,11 +20,9 @@ CLOSE_TIMEOUT_S = 2.0
 class EtcdServices:
     """All services of one gateway. Create it in the running loop; it connects on demand."""
 
-    def __init__(self, order: Order, members: Members, dial: Dial | None = None) -> None:
+    def __init__(self, order: Order, members: Members, dial: Dial) -> None:
         """`dial` replaces the way in which it connects to the node."""
-        upstream = Upstream(
-            dial or partial(connect, order), has_access_rules=order.has_access_rules
-        )
+        upstream = Upstream(dial, has_access_rules=order.has_access_rules)
         headers = Headers(order, upstream.view)
         self._upstream = upstream
         self._contenders = Contenders(upstream)

@@ -6,11 +6,11 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from raftlock.gateways.etcd.errors import Failure
-from raftlock.gateways.etcd.order import Members, Order
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, PageAnswer, Query, RpcError
 from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
+from raftlock.gateways.order import Members, Order
 from raftlock.replica.clients.frames import DISK_FULL
 from raftlock_wire.answers import NamedValues
 from raftlock_wire.requests import NodeStatus

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable, Iterable
 
-from raftlock.gateways.etcd.order import Order
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.upstream.view import ClusterView
+from raftlock.gateways.order import Order
 from raftlock_wire.keys import DeleteResult, KeyValue, PutResult, RangeResult, TxnResult
 
 _CLUSTER_ID_DIGITS = 16

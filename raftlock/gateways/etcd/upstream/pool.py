@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from raftlock.gateways.etcd.errors import Failure
-from raftlock.gateways.etcd.order import Identity
 from raftlock.gateways.etcd.rpc import Call
 from raftlock.gateways.etcd.upstream.connection import Connection
 from raftlock.gateways.etcd.upstream.view import ClusterView
+from raftlock.gateways.order import Identity
 from raftlock_wire import limits
 
 CONNECTIONS_MAX = 1_024

@@ -1,23 +1,23 @@
 """GET /api/v1/audit: pages of this node's audit records, and of one node's in each other shard."""
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlencode
 
-from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import AuditPage, AuditRequest
+from raftlock.gateways.cluster.router import Router, together
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.endpoints.locks import answer
 from raftlock.gateways.http.parsing.fields import check_text, number, only, show, text_up_to
 from raftlock.gateways.http.parsing.queries import BETWEEN_SHARDS, query_of, shard
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.http.routes import GET, Routes
-from raftlock.gateways.local.model import AuditPage, AuditRequest, Caller
+from raftlock.gateways.merge.audit import Place, read_audit
 from raftlock.gateways.net.http1 import Request, Response, header_lines
-from raftlock.gateways.shards.audit import Place, read_audit
-from raftlock.gateways.shards.router import Router, together
 from raftlock_wire import limits
 
 PATH = "/api/v1/audit"
@@ -38,9 +38,7 @@ _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 class RecordsHandler:
     """GET /api/v1/audit."""
 
-    def __init__(self, router: Router, oldest: Callable[[], Oldest | None]) -> None:
-        """`oldest` returns the oldest record of this node."""
-        self._oldest = oldest
+    def __init__(self, router: Router) -> None:
         self._router = router
 
     def add_to(self, routes: Routes) -> None:
@@ -50,7 +48,7 @@ class RecordsHandler:
     async def records(self, request: Request) -> Response:
         """GET …?resource=&prefix=&owner=&token=&operation=&since=&until=&from=&limit=&shard=."""
         router, query = self._router, query_of(request.query)
-        page, caller = records_page(query), caller_of(request)
+        page, caller = records_page(query), await caller_of(request)
         chosen = only_one = shard(query, router.count)
         if chosen is None and page.resource is not None:
             only_one = router.number_of(page.resource)
@@ -82,11 +80,8 @@ class RecordsHandler:
 
     async def _coverage(self, number: int, part: AuditPage, caller: Caller) -> dict[str, Any]:
         """Return which part of a shard's log the node that was read has."""
-        if number == self._router.own:
-            index, wall_us = (one.entry_index, one.wall_us) if (one := self._oldest()) else (0, 0)
-        else:
-            status = await self._router.clients[number].status(caller)
-            index, wall_us = status.get("audit_first_index", 0), status.get("audit_first_us", 0)
+        status = await self._router.clients[number].status(caller)
+        index, wall_us = status.get("audit_first_index", 0), status.get("audit_first_us", 0)
         oldest = {"index": index, "time": _text(wall_us)} if index else None
         return {"appliedIndex": part.applied_index, "spans": part.spans, "oldest": oldest}
 

@@ -3,20 +3,26 @@
 import time
 from typing import Any
 
+from raftlock.gateways import callers
+from raftlock.gateways.backend import Backend
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core.acquire import Lease, Terms
 from raftlock.gateways.http import views
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.parsing import bodies, decoding, fields, queries
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
-from raftlock.gateways.local.model import Lease
+from raftlock.gateways.merge import lists
 from raftlock.gateways.net.http1 import BadBody, BodyTooLarge, Request, Response, header_lines
-from raftlock.gateways.shards import lists
-from raftlock.gateways.shards.router import Router
 from raftlock_wire.limits import HTTP_BODY_SIZE_MAX
 from raftlock_wire.messages import ListBy
 
 PREFIX = "/api/v1/locks"
 LEADERS = "/api/v1/leaders"
+TOKEN_MARGIN_S = 0.5
+"""A wait ends this long before its token expires."""
+TOKEN_ENDS = "the token expires during the wait; repeat the request with a new one (the same Idempotency-Key keeps its place in the queue)"
 NO_STORE = {"Cache-Control": "no-store"}
 _ANSWER_HEADERS = header_lines({"Content-Type": "application/json", **NO_STORE})
 
@@ -24,8 +30,9 @@ _ANSWER_HEADERS = header_lines({"Content-Type": "application/json", **NO_STORE})
 class LockHandlers:
     """One handler per lock operation."""
 
-    def __init__(self, router: Router) -> None:
-        self._router = router
+    def __init__(self, backend: Backend) -> None:
+        self._router = backend.router
+        self._authenticator = backend.authenticator
 
     def add_to(self, routes: Routes) -> None:
         """Add the routes."""
@@ -45,39 +52,58 @@ class LockHandlers:
         key = bodies.idempotency_key(request.header(b"idempotency-key"))
         # The shard of the first name refuses claims that do not all have its placement key.
         client = self._router.of(wanted.resource)
-        acquired = await client.acquire(wanted, key=key, caller=caller_of(request))
+        caller = await caller_of(request)
+        if wanted.wait_ms:
+            lease = await self._wait(client, wanted, caller, key)
+        else:
+            lease = await client.acquire(wanted, caller, key)
         try:
-            body = self._lease_json(acquired.lease)
+            body = self._lease_json(lease)
         except Problem:
-            acquired.settle(delivered=False)
+            if key is None:
+                client.abandon(lease, caller)
             raise
         # The response is written as soon as it is returned, with no `await` in between.
-        acquired.settle(delivered=request.is_open)
+        if key is None and not request.is_open:
+            client.abandon(lease, caller)
         return answer(body)
+
+    async def _wait(
+        self, client: ShardClient, terms: Terms, caller: Caller, key: str | None
+    ) -> Lease:
+        """Acquire, unless the caller's credential ends first."""
+        try:
+            async with self._authenticator.while_valid(caller, margin_s=TOKEN_MARGIN_S):
+                return await client.acquire(terms, caller, key)
+        except callers.InvalidCredentials as error:
+            is_expiring = caller.expires_s - time.time() < 2 * TOKEN_MARGIN_S
+            raise Problem("unauthenticated", TOKEN_ENDS if is_expiring else error.why) from None
 
     async def renew(self, request: Request) -> Response:
         """POST …/renew."""
         grant, ttl_ms = bodies.renewal(await read(request))
-        lease = await self._router.of(grant.resource).renew(grant, caller_of(request), ttl_ms)
+        lease = await self._router.of(grant.resource).renew(grant, await caller_of(request), ttl_ms)
         return answer(self._lease_json(lease))
 
     async def release(self, request: Request) -> Response:
         """POST …/release."""
         grant = bodies.grant(await read(request))
-        released, forcing = await self._router.of(grant.resource).release(grant, caller_of(request))
+        released, forcing = await self._router.of(grant.resource).release(
+            grant, await caller_of(request)
+        )
         return answer({"success": True, "released": released, **views.if_forced(forcing)})
 
     async def change_metadata(self, request: Request) -> Response:
         """POST …/change-metadata."""
         change = bodies.metadata_change(await read(request))
         client = self._router.of(change.grant.resource)
-        serial = await client.change_metadata(change, caller_of(request))
+        serial = await client.change_metadata(change, await caller_of(request))
         return answer({"success": True, "serial": serial})
 
     async def check(self, request: Request) -> Response:
         """POST …/check."""
         grant = bodies.grant(await read(request))
-        checked = await self._router.of(grant.resource).check(grant, caller_of(request))
+        checked = await self._router.of(grant.resource).check(grant, await caller_of(request))
         return answer(
             {
                 "held": checked.held,
@@ -91,7 +117,7 @@ class LockHandlers:
         """POST …/force-release."""
         ending = bodies.ending(await read(request), has_key=b"idempotency-key" in request.headers)
         client = self._router.of(ending.resource)
-        token, ended = await client.force_release(ending, caller_of(request))
+        token, ended = await client.force_release(ending, await caller_of(request))
         when = "now" if ending.now else "at_expiry"
         return answer({"success": True, "ended": ended, "lockToken": token or None, "when": when})
 
@@ -99,7 +125,7 @@ class LockHandlers:
         """GET …/{resource}?cursor=&limit=&stale=."""
         resource = _resource_of(request)
         wanted = queries.description(resource, queries.query_of(request.query))
-        lock, page = await self._router.of(resource).get(wanted, caller_of(request))
+        lock, page = await self._router.of(resource).get(wanted, await caller_of(request))
         if lock is None:
             raise Problem("not-found", f"{resource!r} is not held", **views.description(page))
         return answer({**views.lock(lock), **views.description(page)})
@@ -111,7 +137,7 @@ class LockHandlers:
         fields.only(query, ("stale",))
         stale = queries.stale(query)
         client = self._router.of(resource)
-        leader, age_ms = await client.leader(resource, caller_of(request), stale=stale)
+        leader, age_ms = await client.leader(resource, await caller_of(request), stale=stale)
         if leader is None:
             raise Problem("not-found", f"{resource!r} has no leader", ageMs=age_ms)
         return answer({**views.leader(leader), "ageMs": age_ms})
@@ -121,7 +147,9 @@ class LockHandlers:
         router, query = self._router, queries.query_of(request.query)
         page = queries.page(query)
         shards = lists.shards_of(router, page, only=queries.shard(query, router.count))
-        locks, cursor, age_ms = await lists.list_locks(router, shards, page, caller_of(request))
+        locks, cursor, age_ms = await lists.list_locks(
+            router, shards, page, await caller_of(request)
+        )
         view = views.claim if page.by >= ListBy.HOLDERS_BY_PREFIX else views.lock
         return answer(
             {"locks": [view(lock) for lock in locks], "cursor": cursor or None, "ageMs": age_ms}
@@ -136,8 +164,8 @@ class LockHandlers:
             "expiresAt": None,
             "expiresInMs": None,
         }
-        if lease.deadline_s is not None:
-            left_ms = int((lease.deadline_s - self._router.clock()) * 1_000)
+        if lease.deadline_us is not None:
+            left_ms = (lease.deadline_us - self._router.now_us()) // 1_000
             if left_ms <= 0:
                 # A caller that looks only at the status would go on to work without the lock.
                 raise Problem("unknown", "the cluster took longer than the ttl to respond; retry")

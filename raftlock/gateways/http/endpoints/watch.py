@@ -7,16 +7,17 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+from raftlock.gateways.backend import Backend
+from raftlock.gateways.callers import Caller, InvalidCredentials
+from raftlock.gateways.cluster.watch import DISCONNECTED
+from raftlock.gateways.core.errors import Overloaded, WatchClosed
 from raftlock.gateways.http import views
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.endpoints.locks import NO_STORE
 from raftlock.gateways.http.parsing import queries
-from raftlock.gateways.http.ports import ConnectionBudget
 from raftlock.gateways.http.routes import Routes
-from raftlock.gateways.local.errors import Overloaded, WatchClosed
+from raftlock.gateways.merge.watch import Cursors, MergedBatch, MergedWatch
 from raftlock.gateways.net.http1 import Request, header_lines
-from raftlock.gateways.shards.router import Router
-from raftlock.gateways.shards.watch import Cursors, MergedBatch, MergedWatch
 from raftlock_wire import limits
 from raftlock_wire.watching import Kind
 
@@ -37,9 +38,10 @@ HEADERS = {
 class WatchHandler:
     """The node's event streams."""
 
-    def __init__(self, router: Router, budget: ConnectionBudget) -> None:
-        self._budget = budget
-        self._router = router
+    def __init__(self, backend: Backend, *, watches_max: int) -> None:
+        self._watches_max = watches_max
+        self._router = backend.router
+        self._authenticator = backend.authenticator
         self._open = 0
         self._encoding = asyncio.Lock()
 
@@ -55,30 +57,31 @@ class WatchHandler:
         only = queries.shard(query, router.count)
         if only is None and not wanted.prefix:
             only = router.number_of(wanted.name)
-        watch = MergedWatch(
-            router, router.covering(wanted.name, only=only), wanted, caller_of(request)
-        )
-        if self._open >= self._budget.http_watches_max:
+        caller = await caller_of(request)
+        watch = MergedWatch(router, router.covering(wanted.name, only=only), wanted, caller)
+        if self._open >= self._watches_max:
             why = f"{self._open} watches are open on this node, which is its limit over HTTP"
             raise Overloaded(unknown=False, why=why, retry_after_ms=RECONNECT_MS)
         self._open += 1
         try:
             with contextlib.closing(watch):
                 await watch.open()
-                await self._stream(request, watch)
+                await self._stream(request, watch, caller)
         finally:
             self._open -= 1
 
-    async def _stream(self, request: Request, watch: MergedWatch) -> None:
+    async def _stream(self, request: Request, watch: MergedWatch, caller: Caller) -> None:
         request.keep_alive = False
         request.begin(200, header_lines(HEADERS))
         try:
             await _write(request, f"retry: {RECONNECT_MS}\n\n")
             try:
-                while True:
-                    await self._send(request, events_of(await watch.next_batch(), watch))
-            except WatchClosed as closed:
-                await _write(request, event(CLOSED, {"cause": closed.cause, "detail": closed.why}))
+                async with self._authenticator.while_valid(caller):
+                    while True:
+                        await self._send(request, events_of(await watch.next_batch(), watch))
+            except (WatchClosed, InvalidCredentials) as closed:
+                cause = closed.cause if isinstance(closed, WatchClosed) else DISCONNECTED
+                await _write(request, event(CLOSED, {"cause": cause, "detail": closed.why}))
             request.end()
         except TimeoutError:
             # A graceful close would wait for a reader that has stopped reading.

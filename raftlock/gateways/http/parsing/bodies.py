@@ -7,17 +7,17 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from raftlock.gateways.http.parsing import fields, structs
-from raftlock.gateways.http.parsing.decoding import convert, fields_of
-from raftlock.gateways.http.parsing.fields import show
-from raftlock.gateways.http.problems import Problem, bad_field
-from raftlock.gateways.local.model import (
-    AcquireRequest,
-    Claim,
+from raftlock.client.core.handles import Claims
+from raftlock.gateways.cluster.model import (
     ForceReleaseRequest,
     Grant,
     MetadataRequest,
 )
+from raftlock.gateways.core.acquire import Terms
+from raftlock.gateways.http.parsing import fields, structs
+from raftlock.gateways.http.parsing.decoding import convert, fields_of
+from raftlock.gateways.http.parsing.fields import show
+from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 
@@ -32,14 +32,14 @@ KNOWN_FIELDS = frozenset(ANSWER_FIELDS).union(*map(fields_of, structs.BODIES))
 """Accepted in any body, because clients reuse one record for all requests or send a response back."""
 
 
-def acquire_order(given: dict[str, Any]) -> AcquireRequest:
+def acquire_order(given: dict[str, Any]) -> Terms:
     """Read the parsed body of an acquire."""
     if "timeout" in given and given.get("blocking") is not True:
         given = {name: value for name, value in given.items() if name != "timeout"}
     body = _read(given, structs.Acquire)
     if "value" in given and given["value"] != (body.metadata or {}).get("value"):
         raise bad_field("value", "a candidate's value belongs in metadata", "metadata.value")
-    return AcquireRequest(
+    return Terms(
         _claims(body),
         body.client_id,
         round(body.ttl * 1_000),
@@ -112,14 +112,14 @@ def _read[T: Struct](given: dict[str, Any], kind: type[T]) -> T:
     return convert(given, kind)
 
 
-def _claims(body: structs.Acquire) -> tuple[Claim, ...]:
+def _claims(body: structs.Acquire) -> Claims:
     if body.claims is UNSET:
         return (_claim(body, ""),)
     beside = (body.resource_id, body.shared, body.limit, body.weight)
     for name, value in zip(fields_of(structs.Claim), beside, strict=True):
         if value:
             raise bad_field(name, "with claims, put it in each claim", "null or absent")
-    found: dict[str, Claim] = {}
+    found: dict[str, tuple[str, int, int]] = {}
     for position, item in enumerate(body.claims):
         if item.resource_id in found:
             problem = f"{show(item.resource_id)} is named twice"
@@ -128,7 +128,7 @@ def _claims(body: structs.Acquire) -> tuple[Claim, ...]:
     return tuple(found.values())
 
 
-def _claim(asked: structs.Acquire | structs.Claim, path: str) -> Claim:
+def _claim(asked: structs.Acquire | structs.Claim, path: str) -> tuple[str, int, int]:
     if asked.resource_id is UNSET:
         raise bad_field("resourceId", "this field is required", fields.NAME)
     if asked.shared and asked.limit:
@@ -141,7 +141,7 @@ def _claim(asked: structs.Acquire | structs.Claim, path: str) -> Claim:
             else "1, unless you send a limit"
         )
         raise bad_field(f"{path}weight", f"{weight} is not allowed", allowed)
-    return Claim(asked.resource_id, weight, 0 if asked.shared else limit)
+    return asked.resource_id, weight, 0 if asked.shared else limit
 
 
 def _metadata(metadata: dict[str, str]) -> dict[str, str]:

@@ -4,6 +4,7 @@ import contextlib
 from collections.abc import Mapping
 from urllib.parse import parse_qsl, unquote_to_bytes
 
+from raftlock.gateways.cluster.model import DescribeRequest, ListRequest
 from raftlock.gateways.http.parsing.fields import (
     BOOLEAN,
     NAME,
@@ -14,8 +15,7 @@ from raftlock.gateways.http.parsing.fields import (
     show,
 )
 from raftlock.gateways.http.problems import bad_field
-from raftlock.gateways.local.model import DescribeRequest, ListRequest
-from raftlock.gateways.shards.watch import Wanted
+from raftlock.gateways.merge.watch import Wanted
 from raftlock_wire import limits
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import ListBy

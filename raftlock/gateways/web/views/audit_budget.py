@@ -4,7 +4,7 @@ import asyncio
 import time
 from datetime import datetime
 
-from raftlock.gateways.local.model import AuditPage, AuditRequest
+from raftlock.gateways.cluster.model import AuditPage, AuditRequest
 from raftlock.gateways.web.visit import Visit
 
 SHARE = 0.25

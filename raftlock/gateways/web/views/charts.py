@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from raftlock.gateways.local.model import Members
+from raftlock.gateways.cluster.model import Members
 from raftlock.gateways.web.wording import duration, number
 from raftlock_wire.answers import Period, Sample
 from raftlock_wire.limits import ACTIVITY_PERIOD_S

@@ -4,7 +4,7 @@ import time
 from collections import Counter, OrderedDict, deque
 from typing import NamedTuple
 
-from raftlock.gateways.local.errors import NotServed
+from raftlock.gateways.core.errors import NotServed
 from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.answers import Details, LockSummary

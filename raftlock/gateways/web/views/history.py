@@ -7,7 +7,7 @@ is kept between refreshes, each of which reads the new records and, as far as th
 from collections import OrderedDict
 from typing import Any
 
-from raftlock.gateways.local.model import AuditPage
+from raftlock.gateways.cluster.model import AuditPage
 from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
 from raftlock.gateways.web.visit import Visit
 

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from raftlock.gateways.cluster.model import Description
+from raftlock.gateways.core.errors import InvalidCredentials, NotServed
 from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.parsing.fields import NAME, check_text
-from raftlock.gateways.local.errors import InvalidCredentials, NotServed
-from raftlock.gateways.local.model import Description
 from raftlock.gateways.web.views.history import Histories, Search
 from raftlock.gateways.web.views.timeline import Timeline, timeline
 from raftlock.gateways.web.visit import Visit

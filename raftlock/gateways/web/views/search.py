@@ -6,13 +6,13 @@ Lists read the table of the node that the gateway is linked to, so that a follow
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from raftlock.gateways.cluster.model import DescribeRequest, LockInfo
+from raftlock.gateways.cluster.router import together
+from raftlock.gateways.core.errors import Forbidden
 from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.parsing.fields import check_text, show, text_up_to
 from raftlock.gateways.http.problems import bad_field
-from raftlock.gateways.local.errors import Forbidden
-from raftlock.gateways.local.model import DescribeRequest, LockInfo
-from raftlock.gateways.shards import lists
-from raftlock.gateways.shards.router import together
+from raftlock.gateways.merge import lists
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
 

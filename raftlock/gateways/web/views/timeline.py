@@ -5,7 +5,7 @@ from typing import NamedTuple
 from raftlock.audit.analysis import lock_history as ends
 from raftlock.audit.analysis.lock_history import Episode, Force, Holding, LockHistory, Waiting
 from raftlock.audit.query.rows import iso
-from raftlock.gateways.local.model import Description, LockInfo
+from raftlock.gateways.cluster.model import Description, LockInfo
 from raftlock.gateways.web.views.audit_budget import wall_us
 from raftlock.gateways.web.views.history import REFUSED, Row
 

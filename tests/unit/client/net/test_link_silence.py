@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from raftlock.client.net.connector import Connector
 from raftlock.client.net.reconnect import Link
 from tests.unit.replica.simulated import run
 
@@ -21,7 +22,9 @@ def test_a_silent_node_is_left_after_350_ms(stopped_s: float) -> None:
         loop = asyncio.get_running_loop()
         since = loop.time() + stopped_s
         core.calls.silence_us = lambda _: max(0, round((loop.time() - since) * 1e6))
-        link = Link(core, ["a:1", "b:1"], random.Random(0), None, None, Mock(set=None), 0)
+        link = Link(
+            core, ["a:1", "b:1"], random.Random(0), Connector(None), None, Mock(set=None), 0
+        )
         await link._use(Mock(lost=loop.create_future(), partial_size=0), "node:7401", 0.0)
         return loop.time() - since
 

@@ -6,10 +6,10 @@ import inspect
 
 import pytest
 
-from raftlock.gateways.etcd.order import GatewayMember, Order
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Peer, RpcError
 from raftlock.gateways.etcd.services import EtcdServices
+from raftlock.gateways.order import GatewayMember, Order
 from raftlock.transport.frames import frame
 from raftlock_wire.codec import pack
 from tests.unit.replica.kit import CLUSTER_ID, MS, Nodes

@@ -10,10 +10,10 @@ import msgspec
 import pytest
 
 from raftlock.gateways.etcd import order
-from raftlock.gateways.etcd.order import Identity, Order
+from raftlock.gateways.order import Identity, Order
 from raftlock.server.config.load import ServerConfig
-from raftlock.server.etcd import supervisor
-from raftlock.server.etcd.supervisor import GatewaySupervisor
+from raftlock.server.gateway import supervisor
+from raftlock.server.gateway.supervisor import GatewaySupervisor
 from raftlock_wire.membership import Member, membership
 from tests.unit.server.audit.test_shipper_process import soon
 

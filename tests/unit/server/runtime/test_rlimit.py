@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from raftlock.gateways.ports import Priority
+from raftlock.gateways.cluster.budget import Priority
 from raftlock.server.config.connection_limits import default_limits
 from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import ConfigError

@@ -1,17 +1,17 @@
-"""Serves the links from other shards' gateways. Each channel becomes an ordinary client of this node."""
+"""Serves the HTTP gateways of other shards' nodes that run 0.2.0. Each channel becomes an ordinary client of this node."""
 
 import asyncio
 from itertools import islice
 from typing import Protocol
 
-from raftlock.gateways.shards import link
-from raftlock.gateways.shards.link import Batcher, Beat, Close, Data, Health, Named, Open
 from raftlock.replica import handshake
 from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
 from raftlock.transport.ports import LocalNode
+from raftlock.upgrade import channels as link
+from raftlock.upgrade.channels import Batcher, Beat, Close, Data, Health, Named, Open
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import FRAME_SIZE_MAX, PEER_FRAME_SIZE_MAX
 
@@ -19,21 +19,11 @@ FRAMES_WHILE_PAUSED_MAX = 16
 """One channel cannot pause the link. A gateway sends it one request at a time, so only retries come on top."""
 
 
-class ClientCount(Protocol):
-    """The node's budget for clients."""
-
-    clients: int
-    """The descriptors of the client port, of which each link takes one."""
-    channels_max: int
-    """Callers on all links together, including idle ones."""
-
-
 class LinkHost(LocalNode, Protocol):
     """What the links need from the node."""
 
-    @property
-    def descriptors(self) -> ClientCount:
-        """Return the count of connections."""
+    clients_max: int
+    client_count: int
 
     @property
     def replica(self) -> Replica | None:
@@ -50,9 +40,6 @@ class LinkHost(LocalNode, Protocol):
     @property
     def draining(self) -> bool:
         """Return whether the node has been told to stop."""
-
-    def make_room_for_client(self) -> bool:
-        """Return whether another connection fits."""
 
     def complain(self, address: str, reason: str, why: str) -> None:
         """Count and log a refused or dropped client."""
@@ -118,7 +105,7 @@ class InboundLinks:
         placement = node.replica.placement if node.replica else None
         set_id = placement.set_id if placement else ""
         refusal = handshake.judge_route(ask, cluster_id=node.cluster_id, set_id=set_id)
-        if refusal is None and not node.make_room_for_client():
+        if refusal is None and node.client_count >= node.clients_max:
             refusal = handshake.Refusal("limit", "this node has no room for another connection")
         connection.send(handshake.encode(handshake.RouteAnswer(refusal.why if refusal else "")))
         if refusal is None:
@@ -157,7 +144,7 @@ class InboundLink:
         """Count the link, and begin to report this node's health."""
         del connection
         self._links.links.add(self)
-        self._node.descriptors.clients += 1
+        self._node.client_count += 1
         self._beat()
 
     def _beat(self) -> None:
@@ -196,7 +183,7 @@ class InboundLink:
 
     def _attach(self, opened: Open) -> None:
         channel = Channel(self, opened)
-        if self._links.channel_count >= (channels_max := self._node.descriptors.channels_max):
+        if self._links.channel_count >= (channels_max := self._node.clients_max):
             why = f"more than {channels_max} callers through other shards"
             self._node.complain(opened.address, "limit", why)
             channel.send(goodbye("refused", why))
@@ -232,7 +219,7 @@ class InboundLink:
         del connection
         self.batcher.abort()
         self._links.links.discard(self)
-        self._node.descriptors.clients -= 1
+        self._node.client_count -= 1
         self._detach_some()
 
     def _detach_some(self) -> None:

@@ -8,10 +8,11 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftlock.gateways.local.errors import Forbidden, NotServed, Refused, WatchClosed
-from raftlock.gateways.local.model import Caller, WatchRequest
-from raftlock.gateways.local.watch import DISCONNECTED, Batch, LocalWatch
-from raftlock.gateways.shards.router import Router, together
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import WatchRequest
+from raftlock.gateways.cluster.router import Router, together
+from raftlock.gateways.cluster.watch import DISCONNECTED, Batch, ShardWatch
+from raftlock.gateways.core.errors import Forbidden, NotServed, Refused, WatchClosed
 from raftlock_wire.watching import Change, Cursor, Reset, WatchEnd
 
 REOPENS_MAX = 3
@@ -55,9 +56,9 @@ class _Part:
         """Follows the last batch that the reader got."""
         self.is_blank = cursor is None
         """Whether the reader knows nothing of this shard."""
-        self.watch: LocalWatch | None = None
+        self.watch: ShardWatch | None = None
 
-    async def open(self) -> LocalWatch:
+    async def open(self) -> ShardWatch:
         request = WatchRequest(self._wanted.prefix, self._wanted.name, self.cursor)
         self.watch = await self._client.watch(request, self._caller)
         return self.watch

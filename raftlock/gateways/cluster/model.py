@@ -1,61 +1,17 @@
 """The requests and results of the local client."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
-from raftlock_wire.answers import MemberInfo, Record, ShardPeriod
+from msgspec import to_builtins
+
+from raftlock_wire.answers import Forcing, MemberInfo, ShardPeriod
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Cursor
 
 type NodeStatus = Mapping[str, Any]
 """A node's answer to NODE_STATUS."""
-
-
-@dataclass(slots=True, kw_only=True, eq=False)
-class Caller:
-    """The remote party on whose behalf a gateway acts: one connection to the gateway, with one API key."""
-
-    address: str
-    credentials: str | None
-    """Its API key or JWT."""
-    principal: str = ""
-    """The name in its certificate, or "" if none was required."""
-    stays: bool = False
-    """Whether to keep a connection and a session for its next request. If so, the gateway must call `caller_left`."""
-    conn: int = 0
-    """Set by the client to the ID of its latest connection, which both follower and leader log at debug level."""
-
-
-class Claim(NamedTuple):
-    """What an acquire asks of one name (P1). By default it is an exclusive lock."""
-
-    resource: str
-    weight: int = 1
-    limit: int = 1
-    """0 for a shared lock."""
-
-    @property
-    def exclusive(self) -> bool:
-        """Return whether it admits no other holder."""
-        return self.limit == 1
-
-
-class AcquireRequest(NamedTuple):
-    """The names to acquire, all or none, and on what terms."""
-
-    claims: tuple[Claim, ...]
-    owner: str
-    ttl_ms: int
-    wait_ms: int
-    """0 to fail at once if the lock is held."""
-    metadata: dict[str, str] | None
-
-    @property
-    def resource(self) -> str:
-        """Return the first name, which stands for the grant (P3)."""
-        return self.claims[0].resource
 
 
 class Grant(NamedTuple):
@@ -128,29 +84,6 @@ class AuditRequest(NamedTuple):
     limit: int
 
 
-class Lease(NamedTuple):
-    """A grant, and how long the caller may rely on it."""
-
-    resource: str
-    token: int
-    deadline_s: float | None
-    """On the client's clock. None if the lock is tied to a session and has no TTL of its own."""
-    ttl_ms: int
-
-
-def lease_deadline_s(sent_s: float, ttl_ms: int) -> float:
-    """Return the deadline of a lease requested at `sent_s`, less 1% and 5 ms for clock drift."""
-    return sent_s + ttl_ms / 1_000 - (ttl_ms / 100_000 + 0.005)
-
-
-class Holder(NamedTuple):
-    """The grant that kept an acquire from succeeding."""
-
-    owner: str
-    token: int
-    since_us: int
-
-
 class LockInfo(NamedTuple):
     """A grant or a waiter. The fields are those of the protocol's info, in order."""
 
@@ -182,33 +115,6 @@ class LockInfo(NamedTuple):
         return cls(resource, GrantState(state), *rest)
 
 
-class Forcing(NamedTuple):
-    """Who force-released a grant, and why. The fields are those of the protocol, in order."""
-
-    token: int
-    owner: str
-    """Of the grant."""
-    principal: str
-    address: str
-    reason: str
-    wall_us: int
-
-    @classmethod
-    def from_wire(cls, array: Sequence[Any]) -> Self:
-        """Decode a forcing, ignoring any fields that a newer leader appends."""
-        return cls._make(array[: len(cls._fields)])
-
-    @classmethod
-    def within(cls, array: Sequence[Any], kind: type[Record]) -> Self | None:
-        """Return the forcing of an answer that is of this kind if it has one."""
-        at = kind.__struct_fields__.index("forcing")
-        return cls.from_wire(array[at]) if len(array) > at else None
-
-    def __str__(self) -> str:
-        by = f"{self.principal!r} at {self.address}" if self.principal else self.address
-        return f"force-released by {by}: {self.reason!r}"
-
-
 class Description(NamedTuple):
     """A page of a name's holders and queue, with the totals of all pages."""
 
@@ -229,7 +135,7 @@ class Description(NamedTuple):
     @classmethod
     def from_wire(cls, answer: Any) -> Self:
         """Convert the answer to a DESCRIBE, whose nested records are still arrays."""
-        infos = [LockInfo.from_wire(info) for info in answer.locks]
+        infos = [LockInfo.from_wire(info) for info in to_builtins(answer.locks)]
         return cls(
             holder_count=answer.holders,
             weight=answer.weight,
@@ -237,7 +143,7 @@ class Description(NamedTuple):
             waiters=answer.waiters,
             holders=[info for info in infos if info.state is not GrantState.WAITING],
             queue=[info for info in infos if info.state is GrantState.WAITING],
-            forcings=[Forcing.from_wire(array) for array in answer.forcings],
+            forcings=list(answer.forcings),
             cursor=answer.cursor,
             age_ms=answer.age_ms,
             etcd_keys=answer.etcd_keys,

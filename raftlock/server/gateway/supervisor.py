@@ -1,37 +1,43 @@
-"""The node's side of its etcd gateway: keeps the process running, takes its connections and tells it the members."""
+"""The node's side of its gateway: keeps the process running, takes its connections and tells it the node's state."""
 
 import asyncio
+import contextlib
 import logging
 import socket
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial
+from typing import Any, cast
 
 import msgspec
 
-from raftlock.gateways.etcd.order import SERVING, GatewayMember, Identity, Order, accept
+from raftlock.gateways.order import LINK, SERVING, GatewayMember, Identity, Order, State, accept
 from raftlock.server.config.load import ServerConfig
+from raftlock.server.net.listening import LISTEN_BACKLOG, bind
 from raftlock.server.runtime.memory import memory_limit
 from raftlock.server.runtime.supervisor import Supervisor
 from raftlock.telemetry import logs
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Membership
 
-log = logging.getLogger("raftlock.etcd")
+log = logging.getLogger("raftlock.gateway")
 
-STOP_TIMEOUT_S = 3.0
+STOP_TIMEOUT_S = 5.0
 """How long a stopping gateway may take to withdraw the waits of its clients."""
 
 
-def gateway_command(config: ServerConfig, *, cluster_id: str, node_fd: int) -> list[str]:
+def gateway_command(
+    config: ServerConfig, supervisor_fd: int, http_fds: list[int], etcd_fds: list[int]
+) -> list[str]:
     """Return the command line of this node's gateway."""
-    host, port = config.listeners["etcd_address"]
     order = Order(
         node_id=config.node_id,
-        cluster_id=cluster_id,
-        host=host,
-        port=port,
-        node_fd=node_fd,
+        shard=config.shard,
+        shard_count=config.shard_count,
+        supervisor_fd=supervisor_fd,
+        http_fds=http_fds,
+        etcd_fds=etcd_fds,
+        metrics=config.metrics == "on",
         connections_max=config.connection_limits(memory_limit()).http,
         access=config.access,
         own_hosts=config.own_hosts,
@@ -44,7 +50,7 @@ def gateway_command(config: ServerConfig, *, cluster_id: str, node_fd: int) -> l
         log_level=config.log_level,
         log_format=config.log_format,
     )
-    return [sys.executable, "-m", "raftlock.server.etcd", msgspec.json.encode(order).decode()]
+    return [sys.executable, "-m", "raftlock.server.gateway", msgspec.json.encode(order).decode()]
 
 
 class GatewaySupervisor(Supervisor):
@@ -54,24 +60,36 @@ class GatewaySupervisor(Supervisor):
         self,
         config: ServerConfig,
         *,
-        cluster_id: str,
-        incoming: Callable[[Identity], asyncio.BaseProtocol],
+        incoming: Callable[[Identity | None], asyncio.BaseProtocol],
+        report: Callable[[str], object],
     ) -> None:
-        """`incoming` creates the protocol for a connection that the gateway makes for one of its clients."""
+        """Open the ports, or raise OSError. `incoming` creates the protocol for a link, and `report` answers the rest."""
         self._config = config
         self._incoming = incoming
+        self._report = report
         self._loop = asyncio.get_running_loop()
+        with contextlib.ExitStack() as stack:
+            http = self._bind(stack, "http_address") if config.http == "on" else []
+            etcd = self._bind(stack, "etcd_address") if config.etcd_address else []
+            self._ports = stack.pop_all()
+        # Probes may come before the gateway is up. etcd's clients are refused until it is, and try another node.
+        for listener in http:
+            listener.listen(LISTEN_BACKLOG)
         self._ours, self._theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._ours.setblocking(False)
         self._connecting: set[asyncio.Task[object]] = set()
         self._has_reported = False
-        node_fd = self._theirs.fileno()
+        self._told = State()
+        own_fd, http_fds, etcd_fds = self._theirs.fileno(), _numbers(http), _numbers(etcd)
         super().__init__(
-            gateway_command(config, cluster_id=cluster_id, node_fd=node_fd),
-            name="raftlock-etcd",
-            state=b"[]",
-            pass_fds=[node_fd],
+            gateway_command(config, own_fd, http_fds, etcd_fds),
+            name="raftlock-gateway",
+            state=msgspec.json.encode(self._told),
+            pass_fds=[own_fd, *http_fds, *etcd_fds],
         )
+
+    def _bind(self, stack: contextlib.ExitStack, field: str) -> list[socket.socket]:
+        return [stack.enter_context(one) for one in bind(field, *self._config.listeners[field])]
 
     @property
     def serving(self) -> bool:
@@ -85,11 +103,15 @@ class GatewaySupervisor(Supervisor):
 
     async def withdraw(self) -> None:
         """Stop the gateway while the node still serves it, so that its clients' waits are withdrawn."""
+        # The ports then close with the gateway, and no successor may be started on their numbers.
+        self._grace_s, self._stopping = STOP_TIMEOUT_S, True
+        self._ports.close()
         await asyncio.to_thread(self.stop, grace_s=STOP_TIMEOUT_S)
 
     def close(self) -> None:
         """Kill the gateway if it is still running, and take no more connections."""
         self.stop()
+        self._ports.close()
         self._loop.remove_reader(self._ours)
         self._ours.close()
         self._theirs.close()
@@ -109,14 +131,24 @@ class GatewaySupervisor(Supervisor):
             for member in membership.members
             if (address := addresses.get(member.node_id))
         ]
-        self.tell(msgspec.json.encode(members))
+        self.update(members=tuple(members))
+
+    def update(self, **changes: Any) -> None:
+        """Tell the gateway these fields of its `State`."""
+        self._told = msgspec.structs.replace(self._told, **changes)
+        self.tell(msgspec.json.encode(self._told))
 
     def _accept(self) -> None:
         if passed := accept(self._ours):
-            identity, connection = passed
-            task = self._loop.create_task(
-                self._loop.connect_accepted_socket(partial(self._incoming, identity), connection)
-            )
+            purpose, connection = passed
+            protocol: Callable[[], asyncio.BaseProtocol]
+            if isinstance(purpose, Identity) or purpose == LINK:
+                protocol = partial(
+                    self._incoming, purpose if isinstance(purpose, Identity) else None
+                )
+            else:
+                protocol = partial(_Report, msgspec.msgpack.encode(self._report(purpose)))
+            task = self._loop.create_task(self._loop.connect_accepted_socket(protocol, connection))
             self._connecting.add(task)
             task.add_done_callback(self._connecting.discard)
 
@@ -134,10 +166,27 @@ class GatewaySupervisor(Supervisor):
         """Note that the port is open. Anything else was printed by a library."""
         if line == SERVING:
             self._has_reported = True
-            logs.event(log, "gateway_serving", address=self._config.etcd_address)
+            logs.event(
+                log,
+                "gateway_serving",
+                address=self._config.etcd_address or self._config.http_address,
+            )
         return True
 
     def ended(self, code: int, again_in_s: float) -> None:
         """Log the exit."""
         self._has_reported = False
         logs.event(log, "gateway_ended", level=logging.WARNING, code=code, again_in_s=again_in_s)
+
+
+class _Report(asyncio.Protocol):
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        cast("asyncio.Transport", transport).write(self._data)
+        transport.close()
+
+
+def _numbers(sockets: list[socket.socket]) -> list[int]:
+    return [one.fileno() for one in sockets]

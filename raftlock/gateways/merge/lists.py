@@ -3,11 +3,11 @@
 import math
 from collections.abc import Sequence
 
-from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S
-from raftlock.gateways.local.errors import InvalidRequest
-from raftlock.gateways.local.model import Caller, ListRequest, LockInfo, LockPage
-from raftlock.gateways.shards.router import Router, share_of_page, together
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import ListRequest, LockInfo, LockPage
+from raftlock.gateways.cluster.router import Router, share_of_page, together
+from raftlock.gateways.cluster.shard import ANSWER_TIMEOUT_S, ShardClient
+from raftlock.gateways.core.errors import InvalidRequest
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
 from raftlock_wire.messages import ListBy
 
@@ -32,7 +32,7 @@ async def list_locks(
     *,
     patience_s: float = ANSWER_TIMEOUT_S,
 ) -> LockPage:
-    """Return a page of the locks of these shards, as `LocalClient.list_locks` does for one."""
+    """Return a page of the locks of these shards, as `ShardClient.list_locks` does for one."""
     if len(shards) == 1 and (request.by in BY_PREFIX or router.count == 1):
         return await router.clients[shards[0]].list_locks(request, caller, patience_s=patience_s)
     until_s = router.clock() + patience_s
@@ -48,12 +48,12 @@ def is_held_up(request: ListRequest, page: LockPage) -> bool:
 
 
 async def _merged(
-    clients: Sequence[LocalClient], request: ListRequest, caller: Caller, until_s: float
+    clients: Sequence[ShardClient], request: ListRequest, caller: Caller, until_s: float
 ) -> LockPage:
     """Merge by name. The cursor of such a list is a place among names, and so means the same in every shard."""
     by, limit = request.by, request.limit
 
-    async def read(client: LocalClient, cursor: str) -> LockPage:
+    async def read(client: ShardClient, cursor: str) -> LockPage:
         part = request._replace(cursor=cursor, limit=share_of_page(limit, len(clients)))
         return await client.list_locks(part, caller, patience_s=until_s - client.clock())
 

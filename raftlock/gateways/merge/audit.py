@@ -6,9 +6,10 @@ from collections.abc import Iterator, Mapping
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
-from raftlock.gateways.local.errors import AuditDisabled
-from raftlock.gateways.local.model import AuditPage, AuditRequest, Caller
-from raftlock.gateways.shards.router import Router, share_of_page, together
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.model import AuditPage, AuditRequest
+from raftlock.gateways.cluster.router import Router, share_of_page, together
+from raftlock.gateways.core.errors import AuditDisabled
 
 type Place = tuple[int, int]
 """A log index, and a record's position in that entry."""

@@ -1,0 +1,52 @@
+"""What the ports of a worker share: the cluster, the callers' identities, and the process that supervises it."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from raftlock.gateways import callers
+from raftlock.gateways.callers import Authenticator, Caller
+from raftlock.gateways.cluster.router import Router
+from raftlock.gateways.core.errors import InvalidCredentials, NotServed
+from raftlock.gateways.order import Order, Supervision
+
+CONNECT_S = 5.0
+"""How long a request waits for a new worker's first link."""
+NO_CLUSTER_S = 0.25
+"""The same while the node has no cluster, as far as the worker has been told."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backend:
+    """Everything behind a worker's ports."""
+
+    order: Order
+    supervisor: Supervision
+    router: Router
+    authenticator: Authenticator
+    warn: Callable[..., None]
+    """Logs a rate-limited warning."""
+
+    async def caller(self, address: str, certificate: str, credential: str | None) -> Caller:
+        """Return who sends a request, once the cluster can be asked. Raise NotServed."""
+        if not self.router.placed.is_set():
+            await self._wait_for_link()
+        authenticator = self.authenticator
+        try:
+            return authenticator.identify(
+                address, certificate, credential
+            ) or await authenticator.verify(address, certificate, credential)
+        except callers.AuthenticationError as error:
+            self.router.home.report_refusal(address, error)
+            is_invalid = isinstance(error, callers.InvalidCredentials)
+            kind = InvalidCredentials if is_invalid else NotServed
+            raise kind(unknown=False, why=error.why) from None
+
+    async def _wait_for_link(self) -> None:
+        has_cluster = bool(self.supervisor.state.cluster_id)
+        try:
+            async with asyncio.timeout(CONNECT_S if has_cluster else NO_CLUSTER_S):
+                await self.router.placed.wait()
+        except TimeoutError:
+            why = "this node does not respond" if has_cluster else "this node has no cluster yet"
+            raise NotServed(unknown=False, why=why) from None

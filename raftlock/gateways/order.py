@@ -1,0 +1,175 @@
+"""What a gateway's worker and its supervisor tell each other. The supervisor is a node, or `raftlock gateway`.
+
+A node trusts its gateway to state who its callers are, so nobody else may connect that way. There is therefore no socket
+with a name. The worker inherits one end of a socket pair, and passes each new connection over it as a descriptor.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+SERVING = b"serving"
+"""The line that a worker writes to stdout once all its ports are open."""
+LINK, HEALTH, READINESS, STATUS, METRICS = "link", "health", "readiness", "status", "metrics"
+"""What a connection to the supervisor is for. All but a link carry one report."""
+TIMEOUT_S = 2.0
+"""For connecting to the supervisor, and again for a report."""
+CONNECT_RETRY_S = 0.005
+"""The delay while the node has hundreds of connections left to take."""
+IDENTITY_SIZE_MAX = 1_024
+
+
+class Order(msgspec.Struct, frozen=True, kw_only=True):
+    """The gateway's configuration. It is a command-line argument, so it holds no secret."""
+
+    node_id: int
+    shard: int = 0
+    shard_count: int = 1
+    cluster_id: str = ""
+    supervisor_fd: int
+    """The inherited socket over which the worker connects to its supervisor."""
+    http_fds: list[int] = []
+    etcd_fds: list[int] = []
+    """The sockets of the ports. The supervisor keeps them open, so connections wait while a worker restarts."""
+    connections_max: int
+    """Of each port."""
+    metrics: bool = True
+    access: str = ""
+    own_hosts: list[str] = []
+    http_host_patterns: list[str] = []
+    trusted_proxies: str = ""
+    tls_cert: str = ""
+    tls_key: str = ""
+    tls_ca: str = ""
+    tls_client_ca: str = ""
+    log_level: str = "info"
+    log_format: str = "auto"
+
+    @property
+    def has_access_rules(self) -> bool:
+        """Return whether "authentication is enabled", in etcd's terms."""
+        return bool(self.access)
+
+
+class GatewayMember(msgspec.Struct, frozen=True):
+    """A member that serves etcd's API."""
+
+    node_id: int
+    peer_url: str
+    client_url: str
+    """Where etcd clients reach the member's gateway, such as https://10.0.0.1:2379."""
+    learner: bool
+
+
+class State(msgspec.Struct, frozen=True):
+    """The supervisor writes it to the worker's stdin whenever it changes, as a line of JSON."""
+
+    cluster_id: str = ""
+    """Empty until the node has a cluster."""
+    draining: bool = False
+    """Whether the supervisor has been told to stop, although the worker still serves."""
+    members: tuple[GatewayMember, ...] = ()
+
+
+class Readiness(msgspec.Struct):
+    """The report for /readyz."""
+
+    why_not: str
+    leader: int
+
+
+type Members = Callable[[], tuple[GatewayMember, ...]]
+"""Returns the members that have a gateway now, in order of ID."""
+
+
+class Identity(msgspec.Struct, frozen=True, array_like=True):
+    """Whom a connection to the node stands for. It accompanies the connection's descriptor."""
+
+    address: str
+    """The etcd client's host:port."""
+    principal: str
+    """The name in the client's certificate, or "" if none was required."""
+
+
+class Supervision:
+    """A worker's view of its supervisor."""
+
+    def __init__(self, descriptor: int, state: State) -> None:
+        self._socket = socket.socket(fileno=descriptor)
+        self._socket.setblocking(False)
+        self._has_cluster = asyncio.Event()
+        self._asking: dict[str, asyncio.Task[bytes]] = {}
+        self.told(state)
+
+    def told(self, state: State) -> None:
+        """Record a new state."""
+        self.state = state
+        if state.cluster_id:
+            self._has_cluster.set()
+
+    async def cluster_id(self) -> str:
+        """Return the ID of the node's cluster, once it has one."""
+        await self._has_cluster.wait()
+        return self.state.cluster_id
+
+    async def connect(self, purpose: Any, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
+        """Open a connection to the supervisor. Raise OSError."""
+        await asyncio.get_running_loop().create_unix_connection(
+            protocol, sock=await self._pair(purpose)
+        )
+
+    async def _pair(self, purpose: Any) -> socket.socket:
+        ours, theirs = socket.socketpair()
+        try:
+            with theirs:
+                async with asyncio.timeout(TIMEOUT_S):
+                    while not self._hand_over(purpose, theirs):  # noqa: ASYNC110
+                        await asyncio.sleep(CONNECT_RETRY_S)
+        except BaseException:
+            ours.close()
+            raise
+        return ours
+
+    def _hand_over(self, purpose: Any, connection: socket.socket) -> bool:
+        try:
+            socket.send_fds(self._socket, [msgspec.msgpack.encode(purpose)], [connection.fileno()])
+        except BlockingIOError:
+            return False
+        return True
+
+    async def report[T](self, kind: str, shape: type[T]) -> T | None:
+        """Return a report, or None if the supervisor does not respond. Concurrent requests share one."""
+        asking = self._asking.get(kind)
+        if asking is None or asking.done():
+            asking = self._asking[kind] = asyncio.create_task(self._read(kind))
+        data = await asyncio.shield(asking)
+        return msgspec.msgpack.decode(data, type=shape) if data else None
+
+    async def _read(self, kind: str) -> bytes:
+        loop, data = asyncio.get_running_loop(), b""
+        try:
+            with await self._pair(kind) as connection:
+                connection.setblocking(False)
+                async with asyncio.timeout(TIMEOUT_S):
+                    while part := await loop.sock_recv(connection, 1 << 16):
+                        data += part
+        except OSError:
+            return b""
+        return data
+
+
+def accept(gateway: socket.socket) -> tuple[Identity | str, socket.socket] | None:
+    """Take the next connection that `connect` has passed. Return None if there is none, or no descriptor is free."""
+    try:
+        message, descriptors, _, _ = socket.recv_fds(gateway, IDENTITY_SIZE_MAX, 1)
+    except BlockingIOError:
+        return None
+    if not descriptors:
+        # The kernel has closed the connection, which the gateway sees.
+        return None
+    return msgspec.msgpack.decode(message, type=Identity | str), socket.socket(
+        fileno=descriptors[0]
+    )
