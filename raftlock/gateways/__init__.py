@@ -1,1 +1,1 @@
-"""Other protocols in front of the cluster. Each translates its requests into calls of `local.client.ShardClient`."""
+"""Other protocols in front of the cluster. Each translates its requests into calls of `cluster.shard.ShardClient`."""

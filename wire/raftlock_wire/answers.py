@@ -12,7 +12,7 @@ from typing import Any, Self
 from msgspec import Struct
 
 from raftlock_wire.cycles import Wait
-from raftlock_wire.messages import Event
+from raftlock_wire.messages import Event, GrantState
 from raftlock_wire.shards import ShardMap
 from raftlock_wire.status import Status
 
@@ -383,6 +383,16 @@ class Description(Answer, kw_only=True):
     cursor: str
     forcings: Sequence[Forcing]
     """The latest first."""
+
+    @property
+    def grants(self) -> list[ClaimInfo]:
+        """Return the holders on this page."""
+        return [info for info in self.locks if info.state != GrantState.WAITING]
+
+    @property
+    def queue(self) -> list[ClaimInfo]:
+        """Return the waiters on this page."""
+        return [info for info in self.locks if info.state == GrantState.WAITING]
 
 
 class DescriptionWithKeys(Description, kw_only=True):

@@ -1,8 +1,7 @@
 """Watches (P7) as a client sees them: cursors, changes, and how events become a stream of changes."""
 
-from collections.abc import Sequence
 from enum import StrEnum
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from raftlock_wire.answers import WatchedEvent
 from raftlock_wire.checks import check_cursor
@@ -91,11 +90,6 @@ class Change(NamedTuple):
     log_index: int = 0
     """With `position`, the cursor just after it. 0: a watch cannot resume from here."""
     position: int = 0
-
-    @classmethod
-    def from_array(cls, array: Sequence[Any]) -> Self:
-        """Name the elements of a decoded change, ignoring any that a newer server has appended."""
-        return cls._make(array[: len(cls._fields)])
 
 
 EVENTS[Event.WATCHED] = listing(WatchedEvent, "changes", row(Change, len(Change._fields)))

@@ -1,4 +1,4 @@
-"""Errors as problem details (RFC 9457), and the mapping from the local client's errors.
+"""Errors as problem details (RFC 9457), and the mapping from the cluster's errors.
 
 `outcome` tells a client what it may assume: `refused` is final, `not_taken` means that this request changed nothing,
 and `unknown` that it may still take effect.
@@ -115,7 +115,7 @@ def bad_field(field: str, problem: str, allowed: str) -> Problem:
 
 
 def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
-    """Return the problem for an error of the local client."""
+    """Return the problem for an error of the cluster."""
     detail = _OWN_DETAILS.get(type(error), error.why)
     match error:
         case errors.InvalidCredentials():
@@ -128,10 +128,10 @@ def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
         case errors.Contended():
             return Problem(error.code, detail, **_holder_fields(error))
         case errors.NotHeld():
-            forced = views.if_forced(error.forcing)
+            forced = views.if_forced(error)
             return Problem(error.code, detail, currentToken=error.current_token or None, **forced)
         case errors.ForceReleased():
-            return Problem(error.code, detail, **views.if_forced(error.forcing))
+            return Problem(error.code, detail, **views.if_forced(error))
         case errors.QuotaExceeded():
             named = {"quota": error.quota, "limit": error.limit}
             return Problem(error.code, detail, retry_after_ms=error.retry_after_ms, **named)

@@ -130,8 +130,6 @@ class HttpServer:
             raise
         finally:
             self._running.discard(task)
-            # A cancelled task keeps its traceback, and with it this frame.
-            del task
             if not request.is_answered:
                 request.connection.close()
             self._count(route, request.status, int((time.monotonic() - began_s) * 1e6))

@@ -1,10 +1,10 @@
-"""The local client's results as JSON objects. `schemas` describes them."""
+"""The protocol's answers as JSON objects. `schemas` describes them."""
 
 import time
 from typing import Any
 
-from raftlock.gateways.cluster.model import Description, LockInfo
-from raftlock_wire.answers import Forcing
+from raftlock.gateways.core.errors import Refused
+from raftlock_wire.answers import Answer, ClaimInfo, Description, Forcing, LockInfo
 from raftlock_wire.messages import GrantState
 from raftlock_wire.watching import Change
 
@@ -17,10 +17,10 @@ def lock(info: LockInfo) -> dict[str, Any]:
     return {
         **_grant(info),
         "lockId": f"{info.resource}#{info.token}",
-        "state": info.state.name,
+        "state": GrantState(info.state).name,
         "session": info.session,
         "ttl": info.ttl_ms / 1_000,
-        "elapsedMs": _elapsed_ms(info.since_us),
+        "elapsedMs": _elapsed_ms(info.since_wall_us),
         "principal": info.principal,
         "clientAddress": info.address,
         "metadata": info.metadata,
@@ -29,7 +29,12 @@ def lock(info: LockInfo) -> dict[str, Any]:
     }
 
 
-def claim(info: LockInfo) -> dict[str, Any]:
+def listed(info: LockInfo) -> dict[str, Any]:
+    """Return a row of a list, with its claim if that kind of list states it."""
+    return claim(info) if isinstance(info, ClaimInfo) else lock(info)
+
+
+def claim(info: ClaimInfo) -> dict[str, Any]:
     """Return a grant or a waiter together with its claim on the name."""
     return {**lock(info), **_terms(info), "names": info.names}
 
@@ -37,11 +42,11 @@ def claim(info: LockInfo) -> dict[str, Any]:
 def description(page: Description) -> dict[str, Any]:
     """Return a page of a name's holders and queue."""
     return {
-        "holderCount": page.holder_count,
+        "holderCount": page.holders,
         "totalWeight": page.weight,
         "smallestLimit": page.limit or None,
         "waiters": page.waiters,
-        "holders": [claim(info) for info in page.holders],
+        "holders": [claim(info) for info in page.grants],
         "queue": [claim(info) for info in page.queue],
         "forcings": [forcing(one) for one in page.forcings],
         "cursor": page.cursor or None,
@@ -52,7 +57,7 @@ def description(page: Description) -> dict[str, Any]:
 def leader(info: LockInfo) -> dict[str, Any]:
     """Return the leader of an election."""
     value = (info.metadata or {}).get(LEADER_VALUE_KEY, "")
-    return {**_grant(info), "value": value, "elapsedMs": _elapsed_ms(info.since_us)}
+    return {**_grant(info), "value": value, "elapsedMs": _elapsed_ms(info.since_wall_us)}
 
 
 def change(one: Change) -> dict[str, Any]:
@@ -78,8 +83,9 @@ def forcing(one: Forcing) -> dict[str, Any]:
     }
 
 
-def if_forced(one: Forcing | None) -> dict[str, Any]:
+def if_forced(outcome: Answer | Refused) -> dict[str, Any]:
     """Return the field `forcing` of a response, or no field."""
+    one = getattr(outcome, "forcing", None)
     return {} if one is None else {"forcing": forcing(one)}
 
 
@@ -88,11 +94,11 @@ def _grant(of: LockInfo | Change) -> dict[str, Any]:
         "resourceId": of.resource,
         "lockToken": of.token,
         "clientId": of.owner,
-        "acquiredAt": of.since_us // 1_000,
+        "acquiredAt": (of.since_us if isinstance(of, Change) else of.since_wall_us) // 1_000,
     }
 
 
-def _terms(of: LockInfo | Change) -> dict[str, Any]:
+def _terms(of: ClaimInfo | Change) -> dict[str, Any]:
     return {
         "shared": not of.limit,
         "limit": of.limit or None,

@@ -6,10 +6,13 @@ from collections.abc import Iterator, Mapping
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import AuditPage, AuditRequest
 from raftlock.gateways.cluster.router import Router, share_of_page, together
 from raftlock.gateways.core.errors import AuditDisabled
+from raftlock_wire.answers import AuditPage
+from raftlock_wire.requests import AuditRead
 
 type Place = tuple[int, int]
 """A log index, and a record's position in that entry."""
@@ -26,15 +29,15 @@ class MergedPage(NamedTuple):
 
 
 async def read_audit(
-    router: Router, places: Mapping[int, Place], request: AuditRequest, caller: Caller
+    router: Router, places: Mapping[int, Place], request: AuditRead, caller: Caller
 ) -> MergedPage:
     """Return the records that follow a place in each of some shards."""
     limit = share_of_page(request.limit, len(places))
 
     async def read(shard: int, place: Place) -> AuditPage:
-        part = request._replace(from_index=place[0], from_position=place[1], limit=limit)
+        part = replace(request, from_index=place[0], from_position=place[1], limit=limit)
         try:
-            return await router.clients[shard].read_audit(part, caller)
+            return await router.clients[shard].page(part, caller, AuditPage)
         except AuditDisabled as error:
             raise AuditDisabled(router.label(shard) + error.why) from None
 
@@ -53,7 +56,7 @@ def merge(pages: Mapping[int, AuditPage], limit: int) -> MergedPage:
 
 def _rows(shard: int, page: AuditPage) -> Iterator[tuple[str, int, Record]]:
     """Yield (time, shard, record), and last an empty record, which sorts first, if the shard has more."""
-    for record in page.records:
+    for record in page.rows:
         yield record["time"], shard, record
     if not page.complete:
         yield "", shard, {}
@@ -61,11 +64,12 @@ def _rows(shard: int, page: AuditPage) -> Iterator[tuple[str, int, Record]]:
 
 def _cut(page: AuditPage, count: int) -> AuditPage:
     """Return a page that ends after its first records."""
-    if count == len(page.records):
+    if count == len(page.rows):
         return page
-    index, position = page.records[count]["index"], page.records[count]["position"]
-    return page._replace(
-        records=page.records[:count],
+    index, position = page.rows[count]["index"], page.rows[count]["position"]
+    return replace(
+        page,
+        rows=page.rows[:count],
         next_index=index,
         next_position=position,
         complete=False,

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import WatchRequest
 from raftlock.gateways.cluster.router import Router, together
 from raftlock.gateways.cluster.watch import DISCONNECTED, Batch, ShardWatch
 from raftlock.gateways.core.errors import Forbidden, NotServed, Refused, WatchClosed
+from raftlock_wire.requests import Watch
 from raftlock_wire.watching import Change, Cursor, Reset, WatchEnd
 
 REOPENS_MAX = 3
@@ -59,7 +59,7 @@ class _Part:
         self.watch: ShardWatch | None = None
 
     async def open(self) -> ShardWatch:
-        request = WatchRequest(self._wanted.prefix, self._wanted.name, self.cursor)
+        request = Watch(0, 0, self._wanted.prefix, self._wanted.name, self.cursor)
         self.watch = await self._client.watch(request, self._caller)
         return self.watch
 

@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl
 
 from raftlock.gateways.backend import Backend
 from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.grants import force_release
 from raftlock.gateways.cluster.router import together
 from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock.gateways.http.callers import caller_of
@@ -145,10 +146,10 @@ class PageHandlers:
         if not self._hosts.allows_change_from_page(host, has_key=has_key):
             raise Problem("forbidden", "add this page's host to the node's http_hosts by name")
         ending = bodies.ending(await read(request, own_page=True))
-        if ending.token is None:
+        if not ending.token:
             raise bad_field("lockToken", "this field is required", up_to(NUMBER_MAX))
-        client = self._router.of(ending.resource)
-        _, ended = await client.force_release(ending, await caller_of(request))
+        caller = await caller_of(request)
+        _, ended = await force_release(self._router.of(ending.resource), ending, caller)
         return answer({"ended": ended})
 
     async def _renderer(self) -> Renderer:

@@ -1,8 +1,4 @@
-"""Loads the page's templates and static files.
-
-A template must not define a macro that it renders itself: such a macro and its context refer to each other, and a node
-never collects old cycles. Macros belong in `parts.html`, whose context is made once.
-"""
+"""Loads the page's templates and static files."""
 
 import hashlib
 from importlib.resources import files
@@ -10,6 +6,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from raftlock.gateways.web import wording
+from raftlock_wire.messages import GrantState
 
 STATIC_TYPES = {
     "page.css": "text/css; charset=utf-8",
@@ -30,7 +27,7 @@ class Renderer:
     """The compiled templates. Creating one takes a fifth of a second, so do it off the event loop."""
 
     def __init__(self) -> None:
-        # Imported here, so that a node whose page nobody opens starts without Jinja.
+        # Imported here, so that a gateway whose page nobody opens starts without Jinja.
         from raftlock.templating import template_environment
 
         environment = template_environment(__package__)
@@ -38,7 +35,7 @@ class Renderer:
         filters = (wording.text, wording.number, wording.duration, wording.clock, wording.counted)
         environment.filters |= {one.__name__: one for one in filters}
         environment.filters["percent_encoded"] = quote
-        environment.globals["link"] = wording.link
+        environment.globals |= {"link": wording.link, "GrantState": GrantState}
         self._templates = {
             name: environment.get_template(name) for name in environment.list_templates()
         }

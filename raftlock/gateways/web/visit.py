@@ -1,17 +1,16 @@
 """What every view begins with: who is looking, and whether the shard in view can be reached and has a leader."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from time import time_ns
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import Members, NodeStatus
 from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.errors import InvalidCredentials, NotServed, Overloaded, Refused
 from raftlock.replica.access.authorization import Rights, denied
-from raftlock_wire.answers import Details
+from raftlock_wire.answers import Details, MembersAndActivity
 from raftlock_wire.requests import Describe, ForceRelease, Request
 
 CONFIRM_S = 1.5
@@ -39,10 +38,10 @@ class Visit:
     principal: str
     rights: Rights | None
     """None if there is no access file."""
-    cluster: Members | None = None
+    cluster: MembersAndActivity | None = None
     """None if the shard's node is cut off."""
     why_cut_off: str = ""
-    status: NodeStatus = field(default_factory=dict)
+    status: Mapping[str, Any] = field(default_factory=dict)
     """Of the node through which the gateway reaches the shard. Empty if it reaches none."""
 
     def on(self, shard: int) -> Visit:

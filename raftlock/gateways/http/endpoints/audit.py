@@ -8,7 +8,6 @@ from urllib.parse import urlencode
 
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import AuditPage, AuditRequest
 from raftlock.gateways.cluster.router import Router, together
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.endpoints.locks import answer
@@ -19,6 +18,8 @@ from raftlock.gateways.http.routes import GET, Routes
 from raftlock.gateways.merge.audit import Place, read_audit
 from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock_wire import limits
+from raftlock_wire.answers import AuditPage
+from raftlock_wire.requests import AuditRead
 
 PATH = "/api/v1/audit"
 LIMIT_DEFAULT = 100
@@ -86,7 +87,7 @@ class RecordsHandler:
         return {"appliedIndex": part.applied_index, "spans": part.spans, "oldest": oldest}
 
 
-def records_page(query: Mapping[str, str]) -> AuditRequest:
+def records_page(query: Mapping[str, str]) -> AuditRead:
     """Parse and validate the query string."""
     only(query, NAMES)
     texts = {name: query.get(name) for name in _TEXTS}
@@ -106,7 +107,8 @@ def records_page(query: Mapping[str, str]) -> AuditRequest:
         # An empty page would suggest that nothing happened in that period.
         problem = f"{_text(until_us)} is not later than since, {_text(since_us)}"
         raise bad_field("until", problem, "a time later than `since`")
-    return AuditRequest(
+    return AuditRead(
+        0,
         index,
         position,
         texts["resource"],
@@ -147,7 +149,7 @@ def _from_text(places: Sequence[Place]) -> str:
     return BETWEEN_SHARDS.join(f"{index}.{position}" for index, position in places)
 
 
-def next_path(page: AuditRequest, places: Sequence[Place], only_shard: int | None = None) -> str:
+def next_path(page: AuditRead, places: Sequence[Place], only_shard: int | None = None) -> str:
     """Return the next page's URL, with relative times made absolute."""
     asked: dict[str, Any] = {
         **{name: getattr(page, name) for name in (*_TEXTS, "token")},

@@ -68,7 +68,7 @@ class NodeHandlers:
         client = self._router.clients[shard]
         shown = dict(await client.status(caller))
         if shown["healthy"]:
-            members, _ = await client.members(caller, within_s=ANSWER_TIMEOUT_S)
+            members = (await client.members(caller, within_s=ANSWER_TIMEOUT_S)).members
             shown["members"] = [
                 {
                     "id": member.node_id,

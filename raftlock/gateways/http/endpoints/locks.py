@@ -1,4 +1,4 @@
-"""The lock endpoints, which translate between JSON and the local client. `openapi` describes them."""
+"""The lock endpoints, which translate between JSON and the protocol's records. `openapi` describes them."""
 
 import time
 from typing import Any
@@ -6,6 +6,7 @@ from typing import Any
 from raftlock.gateways import callers
 from raftlock.gateways.backend import Backend
 from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster import grants, reads
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.acquire import Lease, Terms
 from raftlock.gateways.http import views
@@ -15,8 +16,10 @@ from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
 from raftlock.gateways.merge import lists
 from raftlock.gateways.net.http1 import BadBody, BodyTooLarge, Request, Response, header_lines
+from raftlock_wire.answers import NotHeld
 from raftlock_wire.limits import HTTP_BODY_SIZE_MAX
-from raftlock_wire.messages import ListBy
+from raftlock_wire.requests import Check, Release
+from raftlock_wire.status import Status
 
 PREFIX = "/api/v1/locks"
 LEADERS = "/api/v1/leaders"
@@ -50,9 +53,9 @@ class LockHandlers:
         """POST …/acquire."""
         wanted = bodies.acquire_order(await read(request))
         key = bodies.idempotency_key(request.header(b"idempotency-key"))
+        caller = await caller_of(request)
         # The shard of the first name refuses claims that do not all have its placement key.
         client = self._router.of(wanted.resource)
-        caller = await caller_of(request)
         if wanted.wait_ms:
             lease = await self._wait(client, wanted, caller, key)
         else:
@@ -82,42 +85,43 @@ class LockHandlers:
     async def renew(self, request: Request) -> Response:
         """POST …/renew."""
         grant, ttl_ms = bodies.renewal(await read(request))
-        lease = await self._router.of(grant.resource).renew(grant, await caller_of(request), ttl_ms)
+        caller = await caller_of(request)
+        lease = await grants.renew(self._router.of(grant.resource), grant, caller, ttl_ms)
         return answer(self._lease_json(lease))
 
     async def release(self, request: Request) -> Response:
         """POST …/release."""
-        grant = bodies.grant(await read(request))
-        released, forcing = await self._router.of(grant.resource).release(
-            grant, await caller_of(request)
-        )
-        return answer({"success": True, "released": released, **views.if_forced(forcing)})
+        release, caller = bodies.grant(await read(request), Release), await caller_of(request)
+        found = await grants.release(self._router.of(release.resource), release, caller)
+        released = found.status == Status.OK
+        return answer({"success": True, "released": released, **views.if_forced(found)})
 
     async def change_metadata(self, request: Request) -> Response:
         """POST …/change-metadata."""
-        change = bodies.metadata_change(await read(request))
-        client = self._router.of(change.grant.resource)
-        serial = await client.change_metadata(change, await caller_of(request))
+        change, caller = bodies.metadata_change(await read(request)), await caller_of(request)
+        serial = await grants.change_metadata(self._router.of(change.resource), change, caller)
         return answer({"success": True, "serial": serial})
 
     async def check(self, request: Request) -> Response:
-        """POST …/check."""
-        grant = bodies.grant(await read(request))
-        checked = await self._router.of(grant.resource).check(grant, await caller_of(request))
+        """POST …/check. An offer does not count as held."""
+        check, caller = bodies.grant(await read(request), Check), await caller_of(request)
+        found = await grants.check(self._router.of(check.resource), check, caller)
         return answer(
             {
-                "held": checked.held,
-                "status": checked.status.name,
-                "currentToken": checked.current_token or None,
-                **views.if_forced(checked.forcing),
+                "held": found.status == Status.OK,
+                "status": Status(found.status).name,
+                "currentToken": (found.token or None)
+                if isinstance(found, NotHeld)
+                else check.token,
+                **views.if_forced(found),
             }
         )
 
     async def force_release(self, request: Request) -> Response:
         """POST …/force-release."""
         ending = bodies.ending(await read(request), has_key=b"idempotency-key" in request.headers)
-        client = self._router.of(ending.resource)
-        token, ended = await client.force_release(ending, await caller_of(request))
+        caller = await caller_of(request)
+        token, ended = await grants.force_release(self._router.of(ending.resource), ending, caller)
         when = "now" if ending.now else "at_expiry"
         return answer({"success": True, "ended": ended, "lockToken": token or None, "when": when})
 
@@ -125,7 +129,8 @@ class LockHandlers:
         """GET …/{resource}?cursor=&limit=&stale=."""
         resource = _resource_of(request)
         wanted = queries.description(resource, queries.query_of(request.query))
-        lock, page = await self._router.of(resource).get(wanted, await caller_of(request))
+        caller = await caller_of(request)
+        lock, page = await reads.get(self._router.of(resource), wanted, caller)
         if lock is None:
             raise Problem("not-found", f"{resource!r} is not held", **views.description(page))
         return answer({**views.lock(lock), **views.description(page)})
@@ -135,9 +140,9 @@ class LockHandlers:
         resource = _resource_of(request)
         query = queries.query_of(request.query)
         fields.only(query, ("stale",))
-        stale = queries.stale(query)
+        stale, caller = queries.stale(query), await caller_of(request)
         client = self._router.of(resource)
-        leader, age_ms = await client.leader(resource, await caller_of(request), stale=stale)
+        leader, age_ms = await reads.leader(client, resource, caller, stale=stale)
         if leader is None:
             raise Problem("not-found", f"{resource!r} has no leader", ageMs=age_ms)
         return answer({**views.leader(leader), "ageMs": age_ms})
@@ -145,15 +150,11 @@ class LockHandlers:
     async def list(self, request: Request) -> Response:
         """GET …?prefix=&owner=&show=&cursor=&limit=&stale=&shard=."""
         router, query = self._router, queries.query_of(request.query)
-        page = queries.page(query)
-        shards = lists.shards_of(router, page, only=queries.shard(query, router.count))
-        locks, cursor, age_ms = await lists.list_locks(
-            router, shards, page, await caller_of(request)
-        )
-        view = views.claim if page.by >= ListBy.HOLDERS_BY_PREFIX else views.lock
-        return answer(
-            {"locks": [view(lock) for lock in locks], "cursor": cursor or None, "ageMs": age_ms}
-        )
+        wanted, caller = queries.page(query), await caller_of(request)
+        shards = lists.shards_of(router, wanted, only=queries.shard(query, router.count))
+        page = await lists.list_locks(router, shards, wanted, caller)
+        locks = [views.listed(info) for info in page.locks]
+        return answer({"locks": locks, "cursor": page.cursor or None, "ageMs": page.age_ms})
 
     def _lease_json(self, lease: Lease) -> dict[str, Any]:
         body: dict[str, Any] = {

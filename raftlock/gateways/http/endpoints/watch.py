@@ -53,11 +53,10 @@ class WatchHandler:
         """GET …?resource=&prefix=&after=&shard=."""
         query = queries.query_of(request.query)
         wanted = queries.watch(query, request.header(b"last-event-id"))
-        router = self._router
+        router, caller = self._router, await caller_of(request)
         only = queries.shard(query, router.count)
         if only is None and not wanted.prefix:
             only = router.number_of(wanted.name)
-        caller = await caller_of(request)
         watch = MergedWatch(router, router.covering(wanted.name, only=only), wanted, caller)
         if self._open >= self._watches_max:
             why = f"{self._open} watches are open on this node, which is its limit over HTTP"
@@ -89,7 +88,7 @@ class WatchHandler:
 
     async def _send(self, request: Request, events: Iterator[str]) -> None:
         while True:
-            # Streams take turns. If all encoded a large batch at once, the node would miss its heartbeats.
+            # Streams take turns. If all encoded a large batch at once, renewals would have to wait.
             async with self._encoding:
                 await asyncio.sleep(0)
                 some = list(itertools.islice(events, EVENTS_AT_ONCE))

@@ -1,1 +1,1 @@
-"""Validates bodies, paths and query strings, and turns them into requests of the local client."""
+"""Validates bodies, paths and query strings, and turns them into the protocol's requests."""

@@ -1,4 +1,4 @@
-"""Turns the bodies and headers of lock requests into requests of the local client.
+"""Turns the bodies and headers of lock requests into the protocol's requests.
 
 `structs` states what each field may be, and this module the rules that span several. Invalid input raises a `Problem`.
 """
@@ -8,11 +8,6 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from raftlock.client.core.handles import Claims
-from raftlock.gateways.cluster.model import (
-    ForceReleaseRequest,
-    Grant,
-    MetadataRequest,
-)
 from raftlock.gateways.core.acquire import Terms
 from raftlock.gateways.http.parsing import fields, structs
 from raftlock.gateways.http.parsing.decoding import convert, fields_of
@@ -20,6 +15,7 @@ from raftlock.gateways.http.parsing.fields import show
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
+from raftlock_wire.requests import ChangeMetadata, ForceRelease, LeaseRequest
 
 IDEMPOTENCY_KEY = f"1 to {limits.HTTP_IDEMPOTENCY_KEY_SIZE_MAX} printable ASCII characters"
 ANSWER_FIELDS = (
@@ -48,34 +44,34 @@ def acquire_order(given: dict[str, Any]) -> Terms:
     )
 
 
-def grant(given: dict[str, Any]) -> Grant:
+def grant[R: LeaseRequest](given: dict[str, Any], kind: type[R]) -> R:
     """Read the parsed body of a release or a check."""
     body = _read(given, structs.Grant)
-    return Grant(body.resource_id, body.lock_token)
+    return kind(0, body.resource_id, body.lock_token)
 
 
-def renewal(given: dict[str, Any]) -> tuple[Grant, int | None]:
+def renewal(given: dict[str, Any]) -> tuple[LeaseRequest, int | None]:
     """Read the parsed body of a renew: the grant, and the TTL in milliseconds if it states one."""
     body = _read(given, structs.Renewal)
     ttl_ms = None if body.ttl is UNSET else round(body.ttl * 1_000)
-    return Grant(body.resource_id, body.lock_token), ttl_ms
+    return LeaseRequest(0, body.resource_id, body.lock_token), ttl_ms
 
 
-def metadata_change(given: dict[str, Any]) -> MetadataRequest:
+def metadata_change(given: dict[str, Any]) -> ChangeMetadata:
     """Read the parsed body of a change of metadata."""
     body = _read(given, structs.MetadataChange)
-    held = Grant(body.resource_id, body.lock_token)
-    return MetadataRequest(held, _metadata(body.metadata), body.serial or None)
+    metadata = _metadata(body.metadata)
+    return ChangeMetadata(0, body.resource_id, body.lock_token, body.serial or 0, metadata)
 
 
-def ending(given: dict[str, Any], *, has_key: bool = False) -> ForceReleaseRequest:
+def ending(given: dict[str, Any], *, has_key: bool = False) -> ForceRelease:
     """Read the parsed body of a force-release. `has_key` says that it came with an Idempotency-Key."""
     body = _read(given, structs.Ending)
     if (has_key or "lockId" in given) and body.lock_token is UNSET:
         # The caller means one grant, but each attempt would end whichever holds the lock by then.
         problem = "this field is required if you send lockId or an Idempotency-Key"
         raise bad_field("lockToken", problem, fields.up_to(limits.NUMBER_MAX))
-    return ForceReleaseRequest(body.resource_id, body.lock_token or None, body.reason, body.now)
+    return ForceRelease(0, body.resource_id, body.lock_token or 0, body.reason, body.now)
 
 
 def idempotency_key(header: str | None) -> str | None:

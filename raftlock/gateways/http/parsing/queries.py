@@ -4,7 +4,6 @@ import contextlib
 from collections.abc import Mapping
 from urllib.parse import parse_qsl, unquote_to_bytes
 
-from raftlock.gateways.cluster.model import DescribeRequest, ListRequest
 from raftlock.gateways.http.parsing.fields import (
     BOOLEAN,
     NAME,
@@ -19,6 +18,7 @@ from raftlock.gateways.merge.watch import Wanted
 from raftlock_wire import limits
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import ListBy
+from raftlock_wire.requests import Describe, List
 from raftlock_wire.watching import Cursor, cursors_in
 
 PAGE_LIMIT_DEFAULT = 100
@@ -58,7 +58,7 @@ def query_of(raw: str) -> dict[str, str]:
     return query
 
 
-def page(query: Mapping[str, str]) -> ListRequest:
+def page(query: Mapping[str, str]) -> List:
     """Read the query of a list."""
     only(query, ("prefix", "owner", "cursor", "limit", "stale", "show", "shard"))
     if "prefix" in query and "owner" in query:
@@ -74,13 +74,13 @@ def page(query: Mapping[str, str]) -> ListRequest:
         raise bad_field("show", f"{show(shown)} is not allowed", ", ".join(LISTS))
     if name not in LISTS[shown]:
         raise bad_field("owner", f"show={shown} requires it", OWNER)
-    return ListRequest(LISTS[shown][name], what, *_paging(query))
+    return List(0, int(LISTS[shown][name]), what, *_paging(query))
 
 
-def description(resource: str, query: Mapping[str, str]) -> DescribeRequest:
+def description(resource: str, query: Mapping[str, str]) -> Describe:
     """Read the query of a get."""
     only(query, ("cursor", "limit", "stale"))
-    return DescribeRequest(resource, *_paging(query))
+    return Describe(0, resource, *_paging(query))
 
 
 def _paging(query: Mapping[str, str]) -> tuple[str, int, bool]:

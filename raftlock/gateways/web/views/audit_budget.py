@@ -4,8 +4,9 @@ import asyncio
 import time
 from datetime import datetime
 
-from raftlock.gateways.cluster.model import AuditPage, AuditRequest
 from raftlock.gateways.web.visit import Visit
+from raftlock_wire.answers import AuditPage
+from raftlock_wire.requests import AuditRead
 
 SHARE = 0.25
 """The share of the time in which pages may use the query thread. On a busy node, it sleeps for three quarters of that."""
@@ -40,10 +41,10 @@ class AuditBudget:
         limit: int = RECORDS_PER_READ,
     ) -> AuditPage:
         """Read a page from (index, position) as the visitor, and charge its time."""
-        request = AuditRequest(*place, resource, prefix, None, None, operation, None, None, limit)
+        request = AuditRead(0, *place, resource, prefix, None, None, operation, None, None, limit)
         began_s = time.monotonic()
         try:
-            return await visit.client.read_audit(request, visit.caller)
+            return await visit.client.page(request, visit.caller, AuditPage)
         finally:
             # A debt is limited too, so that one stall does not blind the page for minutes.
             self._left_s = max(-BURST_S / 2, self._left_s - (time.monotonic() - began_s))

@@ -4,9 +4,8 @@ import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from raftlock.gateways.cluster.model import Members
 from raftlock.gateways.web.wording import duration, number
-from raftlock_wire.answers import Period, Sample
+from raftlock_wire.answers import MembersAndActivity, Period, Sample
 from raftlock_wire.limits import ACTIVITY_PERIOD_S
 
 SIZE = 1_000
@@ -35,7 +34,9 @@ class Chart(NamedTuple):
     lines: list[Line]
 
 
-def charts(node_id: int, samples: Sequence[Sample | None], cluster: Members | None) -> list[Chart]:
+def charts(
+    node_id: int, samples: Sequence[Sample | None], cluster: MembersAndActivity | None
+) -> list[Chart]:
     """Return the overview's charts from a node's samples. Only a leader sees requests, so those values come from it."""
     own = [*reversed(samples)]
     led = [*reversed(cluster.activity)] if cluster else []

@@ -102,7 +102,7 @@ class Contention:
             # The rest of the overview must not depend on the audit log.
             tail.skipped_s = tail.read_s
             return
-        for row in page.records:
+        for row in page.rows:
             if row["status"] in ("HELD", "QUEUED") and not row.get("repeated"):
                 age_s = (visit.now_us - wall_us(row["time"])) / 1e6
                 tail.conflicts.append((tail.read_s - age_s, row["resource"]))

@@ -7,9 +7,9 @@ is kept between refreshes, each of which reads the new records and, as far as th
 from collections import OrderedDict
 from typing import Any
 
-from raftlock.gateways.cluster.model import AuditPage
 from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
 from raftlock.gateways.web.visit import Visit
+from raftlock_wire.answers import AuditPage
 
 type Row = dict[str, Any]
 
@@ -63,7 +63,7 @@ class Search:
         """Extend the range to the end of the log."""
         for _ in range(NEWER_READS_MAX):
             page = await self._read(visit, budget, self._next)
-            self.rows = _condensed([*self.rows, *page.records])
+            self.rows = _condensed([*self.rows, *page.rows])
             self._next = (page.next_index, page.next_position)
             self.is_behind = not page.complete
             if page.complete or not budget.allows:
@@ -82,7 +82,7 @@ class Search:
             page = await self._read(visit, budget, self._older_next)
             self._older_reads += 1
             self._older = _condensed(
-                [*self._older, *(row for row in page.records if row["index"] < self.first)]
+                [*self._older, *(row for row in page.rows if row["index"] < self.first)]
             )
             self._older_next = (page.next_index, page.next_position)
             if page.next_index >= self.first:
@@ -94,7 +94,7 @@ class Search:
                 break
         if self.first != first and visit.reads_all and not (self.is_whole or self.is_full):
             page = await budget.read(visit, (self.first, 0), limit=1)
-            self.first_us = wall_us(page.records[0]["time"]) if page.records else None
+            self.first_us = wall_us(page.rows[0]["time"]) if page.rows else None
 
     async def _read(self, visit: Visit, budget: AuditBudget, place: tuple[int, int]) -> AuditPage:
         page = await budget.read(visit, place, resource=self._name)

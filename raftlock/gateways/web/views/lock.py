@@ -3,13 +3,15 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from raftlock.gateways.cluster.model import Description
+from msgspec.structs import replace
+
 from raftlock.gateways.core.errors import InvalidCredentials, NotServed
 from raftlock.gateways.http.parsing import queries
 from raftlock.gateways.http.parsing.fields import NAME, check_text
 from raftlock.gateways.web.views.history import Histories, Search
 from raftlock.gateways.web.views.timeline import Timeline, timeline
 from raftlock.gateways.web.visit import Visit
+from raftlock_wire.answers import DescriptionWithKeys
 from raftlock_wire.limits import NUMBER_MAX, RESOURCE_SIZE_MAX
 
 SHOWN = 20
@@ -21,7 +23,7 @@ class Lock(NamedTuple):
     """What the page of a lock shows."""
 
     name: str
-    present: Description
+    present: DescriptionWithKeys
     cursors: Mapping[str, str]
     """Where the pages of `holders` and `queue` begin. Empty for the first."""
     next_cursors: Mapping[str, str]
@@ -41,7 +43,7 @@ async def describe(visit: Visit, query: Mapping[str, str], histories: Histories)
     first = second = await _page(visit, name, cursors["holders"])
     if first.waiters and (cursors["queue"] or first.cursor):
         second = await _page(visit, name, cursors["queue"] or PAST_THE_HOLDERS)
-    has_more_holders = len(first.holders) == SHOWN < first.holder_count
+    has_more_holders = len(first.grants) == SHOWN < first.holders
     has_more_waiters = len(second.queue) < second.waiters
     next_cursors = {
         "holders": first.cursor if has_more_holders else "",
@@ -54,11 +56,12 @@ async def describe(visit: Visit, query: Mapping[str, str], histories: Histories)
         raise
     except NotServed as error:
         problem = error.why
-    present = first._replace(queue=second.queue, waiters=second.waiters)
+    present = replace(first, locks=first.grants + second.queue, waiters=second.waiters)
     line = timeline(search.rows if search else [], present, visit.now_us)
     return Lock(name, present, cursors, next_cursors, search, problem, line)
 
 
-async def _page(visit: Visit, name: str, cursor: str) -> Description:
+async def _page(visit: Visit, name: str, cursor: str) -> DescriptionWithKeys:
     paging = {"cursor": cursor, "limit": str(SHOWN), "stale": str(visit.cluster is None)}
-    return (await visit.client.get(queries.description(name, paging), visit.caller)).page
+    request = queries.description(name, paging)
+    return await visit.client.ask(request, visit.caller, DescriptionWithKeys)

@@ -6,7 +6,6 @@ Lists read the table of the node that the gateway is linked to, so that a follow
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from raftlock.gateways.cluster.model import DescribeRequest, LockInfo
 from raftlock.gateways.cluster.router import together
 from raftlock.gateways.core.errors import Forbidden
 from raftlock.gateways.http.parsing import queries
@@ -14,7 +13,9 @@ from raftlock.gateways.http.parsing.fields import check_text, show, text_up_to
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.merge import lists
 from raftlock.gateways.web.visit import Visit
+from raftlock_wire.answers import LockFound, LockInfo
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
+from raftlock_wire.requests import Get
 
 SHOWN = 50
 LARGE_TABLE = 100_000
@@ -75,7 +76,7 @@ async def find(visit: Visit, visits: Sequence[Visit], query: Mapping[str, str]) 
         state = "indexing"
         if by == "name" and text and router.number_of(text) in reached:
             # An exact name needs no index.
-            found = await router.of(text).get(DescribeRequest(text, "", 1, True), visit.caller)
+            found = await router.of(text).ask(Get(0, text, stale=True), visit.caller, LockFound)
             locks = [found.lock] if found.lock else []
     holders = await _holder_counts(visits, {info.resource for info in locks if info.token})
     rows = [(info, holders.get(info.resource, 1) - 1) for info in locks]

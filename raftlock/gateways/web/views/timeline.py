@@ -5,9 +5,9 @@ from typing import NamedTuple
 from raftlock.audit.analysis import lock_history as ends
 from raftlock.audit.analysis.lock_history import Episode, Force, Holding, LockHistory, Waiting
 from raftlock.audit.query.rows import iso
-from raftlock.gateways.cluster.model import Description, LockInfo
 from raftlock.gateways.web.views.audit_budget import wall_us
 from raftlock.gateways.web.views.history import REFUSED, Row
+from raftlock_wire.answers import Description, LockInfo
 
 SHOWN = 30
 _ENDS = {
@@ -61,7 +61,7 @@ def timeline(rows: list[Row], present: Description, now_us: int) -> Timeline:
     """Combine the audit's rows with the present holders and waiters, who may be older than those, or newer."""
     by_key = {_key(episode): episode for episode in LockHistory().episodes(rows)}
     current = set()
-    for info in (*present.holders, *present.queue):
+    for info in (*present.grants, *present.queue):
         live = _episode_of(info)
         current.add(_key(live))
         known = by_key.setdefault(_key(live), live)
@@ -74,7 +74,7 @@ def timeline(rows: list[Row], present: Description, now_us: int) -> Timeline:
 
     def may_go_on(episode: Episode) -> bool:
         if isinstance(episode, Holding):
-            return _key(episode) in current or present.holder_count > len(present.holders)
+            return _key(episode) in current or present.holders > len(present.grants)
         return _key(episode) in current or present.waiters > len(present.queue)
 
     def place(episode: Episode) -> tuple[bool, bool, str]:
@@ -84,7 +84,7 @@ def timeline(rows: list[Row], present: Description, now_us: int) -> Timeline:
 
     episodes = list(by_key.values())
     # The present holders are shown however many waits have begun since.
-    holding = {str(info.token) for info in present.holders}
+    holding = {str(info.token) for info in present.grants}
     episodes.sort(key=lambda one: (_key(one) in holding, _began(one)), reverse=True)
     shown = sorted(episodes[:SHOWN], key=place, reverse=True)
     spans = [_span(one, now_us if may_go_on(one) else None) for one in shown]
@@ -102,12 +102,10 @@ def _key(episode: Episode) -> str:
 
 
 def _episode_of(info: LockInfo) -> Episode:
-    since = iso(info.since_us)
+    since = iso(info.since_wall_us)
     if info.token:
         return Holding(token=info.token, owner=info.owner, since=since)
-    return Waiting(
-        owner=info.owner, session=info.session, slot=info.slot, n=info.sequence, since=since
-    )
+    return Waiting(owner=info.owner, session=info.session, slot=info.slot, n=info.n, since=since)
 
 
 def _began(episode: Episode) -> str:
