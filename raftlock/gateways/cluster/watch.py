@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from raftlock.gateways.core.errors import WatchClosed
+from raftlock.gateways.core.errors import STOPPING, WatchClosed
 from raftlock.gateways.core.link import LinkSession
 from raftlock_wire.answers import Pushed, WatchedEvent, WatchEndedEvent
 from raftlock_wire.limits import WATCH_SILENCE_MS
@@ -87,7 +87,8 @@ class ShardWatch:
         if isinstance(event, WatchEndedEvent):
             raise WatchClosed(event.cause, event.why)
         if not isinstance(event, WatchedEvent):
-            raise WatchClosed(DISCONNECTED, "the connection to the node was closed")
+            why = STOPPING if self._link.is_stopping else "the connection to the node was closed"
+            raise WatchClosed(DISCONNECTED, why)
         self._owes_ack = bool(event.changes)
         builds_holders = bool(event.reset) or not self._synced
         self._synced = event.synced
