@@ -7,7 +7,6 @@ with a name. The worker inherits one end of a socket pair, and passes each new c
 import asyncio
 import socket
 from collections.abc import Callable
-from typing import Any
 
 import msgspec
 
@@ -19,7 +18,7 @@ TIMEOUT_S = 2.0
 """For connecting to the supervisor, and again for a report."""
 CONNECT_RETRY_S = 0.005
 """The delay while the node has hundreds of connections left to take."""
-IDENTITY_SIZE_MAX = 1_024
+PURPOSE_SIZE_MAX = 64
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,7 +27,6 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     node_id: int
     shard: int = 0
     shard_count: int = 1
-    cluster_id: str = ""
     supervisor_fd: int
     """The inherited socket over which the worker connects to its supervisor."""
     http_fds: list[int] = []
@@ -85,15 +83,6 @@ type Members = Callable[[], tuple[GatewayMember, ...]]
 """Returns the members that have a gateway now, in order of ID."""
 
 
-class Identity(msgspec.Struct, frozen=True, array_like=True):
-    """Whom a connection to the node stands for. It accompanies the connection's descriptor."""
-
-    address: str
-    """The etcd client's host:port."""
-    principal: str
-    """The name in the client's certificate, or "" if none was required."""
-
-
 class Supervision:
     """A worker's view of its supervisor."""
 
@@ -115,13 +104,13 @@ class Supervision:
         await self._has_cluster.wait()
         return self.state.cluster_id
 
-    async def connect(self, purpose: Any, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
+    async def connect(self, purpose: str, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
         """Open a connection to the supervisor. Raise OSError."""
         await asyncio.get_running_loop().create_unix_connection(
             protocol, sock=await self._pair(purpose)
         )
 
-    async def _pair(self, purpose: Any) -> socket.socket:
+    async def _pair(self, purpose: str) -> socket.socket:
         ours, theirs = socket.socketpair()
         try:
             with theirs:
@@ -133,9 +122,9 @@ class Supervision:
             raise
         return ours
 
-    def _hand_over(self, purpose: Any, connection: socket.socket) -> bool:
+    def _hand_over(self, purpose: str, connection: socket.socket) -> bool:
         try:
-            socket.send_fds(self._socket, [msgspec.msgpack.encode(purpose)], [connection.fileno()])
+            socket.send_fds(self._socket, [purpose.encode()], [connection.fileno()])
         except BlockingIOError:
             return False
         return True
@@ -161,15 +150,13 @@ class Supervision:
         return data
 
 
-def accept(gateway: socket.socket) -> tuple[Identity | str, socket.socket] | None:
+def accept(gateway: socket.socket) -> tuple[str, socket.socket] | None:
     """Take the next connection that `connect` has passed. Return None if there is none, or no descriptor is free."""
     try:
-        message, descriptors, _, _ = socket.recv_fds(gateway, IDENTITY_SIZE_MAX, 1)
+        message, descriptors, _, _ = socket.recv_fds(gateway, PURPOSE_SIZE_MAX, 1)
     except BlockingIOError:
         return None
     if not descriptors:
         # The kernel has closed the connection, which the gateway sees.
         return None
-    return msgspec.msgpack.decode(message, type=Identity | str), socket.socket(
-        fileno=descriptors[0]
-    )
+    return message.decode(), socket.socket(fileno=descriptors[0])

@@ -74,7 +74,7 @@ class ClientConnection(Connection):
 
 
 class GatewayConnection(ClientConnection):
-    """A Unix socket from the node's own gateway process, which has stated the client that it stands for."""
+    """A Unix socket from the node's own gateway process."""
 
     def __init__(
         self, handler: ClientHandler, *, closer: Closer, address: str, principal: str
@@ -84,4 +84,4 @@ class GatewayConnection(ClientConnection):
         self.principal = principal
 
     def set_up(self, transport: asyncio.BaseTransport) -> None:
-        """Do nothing: there are no TCP options, and the client is known."""
+        """Do nothing: there are no TCP options, and the peer is known."""

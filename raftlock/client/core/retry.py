@@ -72,6 +72,10 @@ class Call(Struct, eq=False):
     """On a gateway's link: whose request it is."""
     is_urgent: bool = False
     """On a gateway's link: whether it keeps or frees a lock."""
+    weight: int = 1
+    """On a gateway's link: how many requests it counts as, for its size."""
+    patience_us: int = 0
+    """No attempt times out sooner than this."""
     first_us: int = 0
     """When the first attempt was sent."""
     attempts: int = 0
@@ -237,7 +241,8 @@ class Calls:
         if self._holds_back:
             return end_us
         if call.request_id:
-            next_us = max(call.sent_us, self._arriving_us) + self.attempt_timeout_us
+            timeout_us = max(self.attempt_timeout_us, call.patience_us)
+            next_us = max(call.sent_us, self._arriving_us) + timeout_us
         elif self._can_send(call):
             next_us = call.due_us
         else:
@@ -396,7 +401,7 @@ class Calls:
             if call.over:
                 continue
             waited_us = now_us - max(call.sent_us, self._arriving_us)
-            if call.request_id and waited_us >= timeout_us:
+            if call.request_id and waited_us >= max(timeout_us, call.patience_us):
                 self._expect_delay(timeout_us)
                 self.silent = self.silent or self._heard_us <= call.sent_us
                 self._attempts.pop(call.request_id, None)
@@ -409,8 +414,7 @@ class Calls:
             self._send_if_due(call, now_us)
             self._reschedule(call)
 
-    @staticmethod
-    def _unanswered(call: Call, now_us: int) -> None:
+    def _unanswered(self, call: Call, now_us: int) -> None:
         """Make the next attempt due now, or expire the call if it allows only one."""
         call.request_id = 0
         call.due_us = now_us

@@ -12,15 +12,16 @@ from raftlock.client.core.timers import Timers
 from raftlock.client.errors import RaftlockError
 from raftlock.gateways.core import errors
 from raftlock.gateways.core.acquire import CallerAcquire
-from raftlock.gateways.core.calls import FairCalls
+from raftlock.gateways.core.calls import WEIGHT_SIZE, FairCalls
 from raftlock.gateways.core.errors import NotServed
 from raftlock.gateways.core.keyed import KeyedAcquire
 from raftlock.gateways.core.sessions import SESSION_TTL_MS, SessionPool
 from raftlock_wire.answers import Answer, GrantedEvent, Pushed, Renewed, TimeoutEvent, WatchedEvent
+from raftlock_wire.keys import KeysWatched
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.link import Sender
 from raftlock_wire.reading import Array
-from raftlock_wire.requests import Request, WatchAck
+from raftlock_wire.requests import AckKeyEvents, NodeStatus, Request, WatchAck
 from raftlock_wire.status import Status
 
 type Reply = Callable[[Answer | NotServed, int], None]
@@ -83,18 +84,27 @@ class LinkSession(ClientSession):
         self,
         sender: Sender | None,
         request: Request,
-        until_us: int,
+        until_us: int | None,
         reply: Reply,
         *,
         is_urgent: bool = False,
         is_patient: bool = False,
+        ends: Callable[[Answer], bool] | None = None,
+        once: bool = False,
+        patience_us: int = 0,
+        size: int = 0,
     ) -> Call:
-        """Repeat an idempotent request from `now_us` on, until its answer is final or a refusal.
+        """Repeat a request from `now_us` on, until its answer is final or a refusal.
 
-        One that `is_patient` also waits for its principal's rate of requests.
+        One that `is_patient` also waits for its principal's rate of requests. `ends` sees each answer first, and
+        may make it the outcome. With `once`, an attempt that gets no answer is the last. An attempt lasts at least
+        `patience_us`. A request that may be large needs its `size` in bytes.
         """
 
         def answered(call: Call, answer: Answer, sent_us: int) -> bool:
+            if ends is not None and ends(answer):
+                reply(answer, sent_us)
+                return True
             if isinstance(answer, Renewed) and not answer.final:
                 call.refused_attempts += all(one.status != Status.UNKNOWN for one in answer.items)
                 return False
@@ -113,8 +123,25 @@ class LinkSession(ClientSession):
             until_us,
             sender=sender,
             is_urgent=is_urgent,
+            once=once,
+            patience_us=patience_us,
+            weight=1 + size // WEIGHT_SIZE,
         )
         return self.calls.start(call, self.now_us)
+
+    def give_up(self, call: Call) -> None:
+        """End an unfinished call of `send`, but only after its attempt in flight, whose answer its `ends` must accept."""
+        call.once = True
+        if not call.request_id and call.on_expired is not None:
+            self.calls.finish(call)
+            call.on_expired(call)
+            # It may stay in the window's queue for seconds, and must not keep a large request there.
+            call.build, call.weight = NodeStatus, 1
+
+    def tell(self, request: Request) -> None:
+        """Send a request about a watch, whose number means nothing on a later connection, and ignore the answer."""
+        if self.calls.connected:
+            self.calls.tell(lambda request_id: replace(request, id=request_id))
 
     # Input
 
@@ -125,6 +152,8 @@ class LinkSession(ClientSession):
 
     def event(self, event: Pushed, now_us: int) -> None:
         """Pass an event to its watch, keyed waiters or session."""
+        if isinstance(event, KeysWatched) and event.wants_ack:
+            self.tell(AckKeyEvents(0))
         if (number := getattr(event, "watch", 0)) in self.watches:
             self.watches[number](event)
         elif isinstance(event, WatchedEvent):
@@ -136,9 +165,8 @@ class LinkSession(ClientSession):
             super().event(event, now_us)
 
     def acknowledge(self, number: int, *, more: bool) -> None:
-        """Ask for a watch's next changes, or close it. The number means nothing on a later connection."""
-        if self.calls.connected:
-            self.calls.tell(lambda request_id: WatchAck(request_id, number, more))
+        """Ask for a watch's next changes, or close it."""
+        self.tell(WatchAck(0, number, more))
 
     def disconnected(self, now_us: int) -> None:
         """Handle the loss of the connection, which ends its watches."""

@@ -1,1 +1,1 @@
-"""etcd's gRPC and JSON API, served by a process of its own beside each node."""
+"""etcd's gRPC and JSON API, translated into requests about the key space."""

@@ -75,6 +75,10 @@ class Failure(Enum):
         Code.UNAVAILABLE,
         "raftlock: the etcd API is unavailable until every member runs a version that has it",
     )
+    NO_AUTHORITY = (
+        Code.FAILED_PRECONDITION,
+        "raftlock: this gateway lists itself by the request's authority, which is not HOST:PORT",
+    )
     ALARMS_ARE_READ_ONLY = (
         Code.UNIMPLEMENTED,
         "raftlock: alarms can only be listed; they end when their cause does",

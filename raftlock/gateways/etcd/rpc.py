@@ -10,13 +10,15 @@ Each call runs in its own task. The task is cancelled, once, when the client res
 deadline passes, and when the gateway stops. A handler may still await its cleanup after that.
 """
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Protocol
 
 import msgspec
 from google.protobuf.message import Message
+
+from raftlock.gateways.callers import Caller
 
 
 class Code(IntEnum):
@@ -74,6 +76,10 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     explains_token: bool = False
     """Whether the refusal of a JWT may say why. Clients that got their token from Authenticate
     compare the error's text to decide whether to authenticate again, so they get etcd's own."""
+    authority: bytes = b""
+    """The host and port that the client has asked for. It may be anything."""
+    caller: Caller | None = None
+    """Set for the steps of a call that was authenticated once. Otherwise each step checks the token."""
 
     def __repr__(self) -> str:
         return f"<Call from {self.peer.address}>"
@@ -140,3 +146,5 @@ class Services:
 
     methods: Sequence[Method]
     pages: Sequence[Page] = ()
+    close: Callable[[], Awaitable[None]] | None = None
+    """Finishes what cancelled calls have left to do, once all calls have ended."""

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import msgspec
 
-from raftlock.gateways.order import LINK, SERVING, GatewayMember, Identity, Order, State, accept
+from raftlock.gateways.order import LINK, SERVING, GatewayMember, Order, State, accept
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.net.listening import LISTEN_BACKLOG, bind
 from raftlock.server.runtime.memory import memory_limit
@@ -60,7 +60,7 @@ class GatewaySupervisor(Supervisor):
         self,
         config: ServerConfig,
         *,
-        incoming: Callable[[Identity | None], asyncio.BaseProtocol],
+        incoming: Callable[[], asyncio.BaseProtocol],
         report: Callable[[str], object],
     ) -> None:
         """Open the ports, or raise OSError. `incoming` creates the protocol for a link, and `report` answers the rest."""
@@ -141,12 +141,8 @@ class GatewaySupervisor(Supervisor):
     def _accept(self) -> None:
         if passed := accept(self._ours):
             purpose, connection = passed
-            protocol: Callable[[], asyncio.BaseProtocol]
-            if isinstance(purpose, Identity) or purpose == LINK:
-                protocol = partial(
-                    self._incoming, purpose if isinstance(purpose, Identity) else None
-                )
-            else:
+            protocol = self._incoming
+            if purpose != LINK:
                 protocol = partial(_Report, msgspec.msgpack.encode(self._report(purpose)))
             task = self._loop.create_task(self._loop.connect_accepted_socket(protocol, connection))
             self._connecting.add(task)

@@ -19,6 +19,7 @@ from raftlock.client.net.router import Router as Links
 from raftlock.gateways.backend import Backend
 from raftlock.gateways.cluster.connector import OWN_NODE, NodeConnector
 from raftlock.gateways.cluster.router import Router
+from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.order import LINK, SERVING, Order, State, Supervision
 from raftlock.server.config.access_file import AccessFile
 from raftlock.server.config.reload import POLL_EVERY_S
@@ -111,14 +112,19 @@ class Worker:
 
             http = HttpServer(backend, self._connections_max, self._authenticator.samples)
             await self._listen("http", http, order.http_fds, self._certificates[0])
-        cluster_id = await backend.supervisor.cluster_id()
+        await backend.supervisor.cluster_id()
         backend.router.start()
         if order.etcd_fds:
-            from raftlock.gateways.etcd.net.server import ALPN_PROTOCOLS
-            from raftlock.gateways.etcd.port import EtcdPort
+            from raftlock.gateways.etcd.net.server import ALPN_PROTOCOLS, Server
+            from raftlock.gateways.etcd.services import EtcdServices
 
             self._certificates.append(Certificates(order, alpn=ALPN_PROTOCOLS, log=log))
-            etcd = EtcdPort(backend, cluster_id, self._connections_max)
+            etcd = Server(
+                EtcdServices(backend).declare(),
+                hosts=HostCheck(order),
+                warn=backend.warn,
+                connections_max=self._connections_max,
+            )
             await self._listen("etcd", etcd, order.etcd_fds, self._certificates[-1])
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD)

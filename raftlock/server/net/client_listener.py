@@ -3,7 +3,6 @@
 import asyncio
 from typing import Protocol
 
-from raftlock.gateways.order import Identity
 from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import Replica
 from raftlock.server.meter import Meter
@@ -50,12 +49,9 @@ class ClientListener:
         """Create the protocol for a new connection."""
         return ClientConnection(self, closer=self._closer)
 
-    def from_gateway(self, identity: Identity | None) -> Connection:
+    def from_gateway(self) -> Connection:
         """Create the protocol for a link of this node's gateway."""
-        identity = identity or Identity("local", GATEWAY)
-        return GatewayConnection(
-            self, closer=self._closer, address=identity.address, principal=identity.principal
-        )
+        return GatewayConnection(self, closer=self._closer, address="local", principal=GATEWAY)
 
     def from_member(self, connection: Connection, hello: bytes) -> None:
         """Take over a connection of the peer port whose first frame opens a link."""

@@ -4,9 +4,9 @@ import asyncio
 from typing import Any
 
 import pytest
+from raftlock.gateways.cluster.model import AcquireRequest, Claim
 
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import AcquireRequest, Claim
 from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status

@@ -7,8 +7,6 @@ import jsonschema
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from raftlock.gateways.local.acquire import acquire_fields
-
 from raftlock.gateways.cluster.model import (
     AcquireRequest,
     Claim,
@@ -16,6 +14,8 @@ from raftlock.gateways.cluster.model import (
     Grant,
     ListRequest,
 )
+from raftlock.gateways.local.acquire import acquire_fields
+
 from raftlock.gateways.http.endpoints.locks import answer
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem, bad_field

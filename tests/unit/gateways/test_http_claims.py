@@ -4,8 +4,8 @@ import json
 
 import jsonschema
 import pytest
-
 from raftlock.gateways.cluster.model import Claim
+
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.schemas import SCHEMAS

@@ -4,8 +4,8 @@ import json
 from typing import Any
 
 import pytest
-
 from raftlock.gateways.cluster.model import Holder
+
 from raftlock.gateways.core import errors
 from raftlock.gateways.http.problems import KINDS, URN, problem_of
 

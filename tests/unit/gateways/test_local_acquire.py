@@ -4,8 +4,8 @@ import asyncio
 from typing import Any
 
 import pytest
-
 from raftlock.gateways.cluster.model import Lease
+
 from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status

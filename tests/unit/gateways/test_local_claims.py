@@ -1,12 +1,12 @@
 """Claims and metadata against a scripted node: what a real cluster does too rarely to be tested."""
 
 import pytest
-
 from raftlock.gateways.cluster.model import (
     Claim,
     Grant,
     MetadataRequest,
 )
+
 from raftlock.gateways.core import errors
 from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status

@@ -4,7 +4,6 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-
 from raftlock.gateways.cluster.model import (
     AuditPage,
     AuditRequest,
@@ -20,6 +19,7 @@ from raftlock.gateways.cluster.model import (
     MetadataRequest,
     ReleaseResult,
 )
+
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core import errors
 from raftlock_wire.messages import GrantState, ListBy

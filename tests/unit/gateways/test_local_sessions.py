@@ -4,10 +4,10 @@ import asyncio
 import secrets
 
 import pytest
+from raftlock.gateways.cluster.model import Claim, Grant
 from raftlock.gateways.local.connection import LocalConnection
 
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import Claim, Grant
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.errors import Cancelled, NotServed
 from raftlock.testing.fixture.node import MemoryNode

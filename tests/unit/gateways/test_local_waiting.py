@@ -4,8 +4,8 @@ import asyncio
 from typing import Any
 
 import pytest
-
 from raftlock.gateways.cluster.model import Holder
+
 from raftlock.gateways.core.errors import NotHeld, NotServed, Refused, WaitTimedOut
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status

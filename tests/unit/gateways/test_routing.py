@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from raftlock.gateways.cluster.model import AuditPage
 from raftlock.gateways.shards import audit, inbound, link
 from raftlock.gateways.shards.connection import RoutedConnection
 
 from raftlock.gateways.cluster.budget import Priority
-from raftlock.gateways.cluster.model import AuditPage
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.errors import NotServed, Overloaded
 from raftlock.gateways.http.server import HttpServer

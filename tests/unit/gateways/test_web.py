@@ -3,8 +3,8 @@
 from types import SimpleNamespace
 
 import pytest
-
 from raftlock.gateways.cluster.model import GetResult, LockPage, Members
+
 from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.web import wording

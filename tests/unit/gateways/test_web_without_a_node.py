@@ -4,9 +4,9 @@ import time
 from types import SimpleNamespace
 
 import pytest
+from raftlock.gateways.cluster.model import AcquireRequest, Claim
 
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.model import AcquireRequest, Claim
 from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.core.errors import InvalidRequest, NotServed
 from raftlock.gateways.web.handlers import PageHandlers

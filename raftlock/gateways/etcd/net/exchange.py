@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.rpc import Call, Code, Peer, RpcError
-from raftlock_wire.limits import AUTH_SIZE_MAX
+from raftlock_wire.limits import ADDRESS_SIZE_MAX, AUTH_SIZE_MAX
 
 type Headers = Sequence[tuple[bytes, bytes]]
 
@@ -47,10 +47,12 @@ class Exchange(ABC):
             timeout_s = _seconds(timeout)
             deadline_s = loop.time() + timeout_s
             self._timer = loop.call_later(timeout_s, self._expire)
+        authority = get(b":authority", b"")
+        authority = authority if len(authority) <= ADDRESS_SIZE_MAX else b""
         # A call may last for days, and its headers are not counted as memory.
         self.headers.clear()
         text = token.decode(errors="replace") if token else None
-        return Call(self.peer, text, requires_leader, deadline_s, explains_token=is_bearer)
+        return Call(self.peer, text, requires_leader, deadline_s, is_bearer, authority)
 
     def end_call(self) -> None:
         """Forget the task and the deadline."""

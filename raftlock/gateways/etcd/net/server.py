@@ -42,30 +42,26 @@ class Server:
         connections_max: int = limits.CONNECTIONS_MAX,
     ) -> None:
         self._warn = warn
+        self._close = services.close
         self._grpc = GrpcApi(services)
-        self._json = JsonApi(services, hosts, self._refused)
+        self._json = JsonApi(services, hosts, self.refused)
         limit = connections_max
-        guards = Guards(lambda guard: _Switch(guard, self._connection), self._refused, limit)
-        self.port = Port(guards, Memory(), Calls(), self._refused)
+        guards = Guards(lambda guard: _Switch(guard, self._connection), self.refused, limit)
+        self.port = Port(guards, Memory(), Calls(), self.refused)
 
     def incoming(self) -> asyncio.Protocol:
         """Create the protocol for a new connection."""
         return self.port.guards.incoming()
 
-    def refused_tls(self, address: str, why: str) -> None:
-        """Report a failed handshake."""
-        self._refused(address, "tls", why)
-
-    def refused_header(self, address: str, why: str) -> None:
-        """Report an invalid PROXY protocol header."""
-        self._refused(address, "proxy_header", why)
-
     async def stop(self) -> None:
         """End the calls with Unavailable and close the connections, without waiting for any client."""
         await self.port.calls.stop()
         await self.port.guards.close()
+        if self._close is not None:
+            await self._close()
 
-    def _refused(self, address: str, reason: str, why: str) -> None:
+    def refused(self, address: str, reason: str, why: str) -> None:
+        """Report a connection or a request that was refused or dropped."""
         self._warn("client_refused", address=address, reason=reason, why=why)
 
     def _connection(self, guard: Guard, first: bytes) -> Connection:

@@ -1,5 +1,7 @@
 """The part of etcd's API that lock and election clients use, and the paths at which it is served."""
 
+from raftlock.gateways.backend import Backend
+from raftlock.gateways.etcd.link.client import KeyClient
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Method, Page, Services, Streaming, Unary
 from raftlock.gateways.etcd.services.cluster import ClusterService
@@ -10,29 +12,28 @@ from raftlock.gateways.etcd.services.leases import LeaseService
 from raftlock.gateways.etcd.services.locks import ElectionService, LockService
 from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.gateways.etcd.services.watches import WatchService
-from raftlock.gateways.etcd.upstream.client import Upstream
-from raftlock.gateways.etcd.upstream.pool import Dial
-from raftlock.gateways.order import Members, Order
 
 CLOSE_TIMEOUT_S = 2.0
 
 
 class EtcdServices:
-    """All services of one gateway. Create it in the running loop; it connects on demand."""
+    """All services of one gateway. Create it in the running loop."""
 
-    def __init__(self, order: Order, members: Members, dial: Dial) -> None:
-        """`dial` replaces the way in which it connects to the node."""
-        upstream = Upstream(dial, has_access_rules=order.has_access_rules)
-        headers = Headers(order, upstream.view)
-        self._upstream = upstream
-        self._contenders = Contenders(upstream)
-        self.kv = KvService(upstream, headers)
-        self.leases = LeaseService(upstream, headers)
-        self.watches = WatchService(upstream, headers)
-        self.locks = LockService(upstream, headers, self._contenders)
-        self.elections = ElectionService(upstream, headers, self._contenders)
-        self.cluster = ClusterService(upstream, headers, order, members)
-        self.health = HealthService(upstream, self.cluster)
+    def __init__(self, backend: Backend) -> None:
+        order, router = backend.order, backend.router
+        keys = KeyClient(router.clients[0], backend, has_own_node=router.own is not None)
+        keys.view.cluster_id, keys.view.node_id = backend.supervisor.state.cluster_id, order.node_id
+        headers = Headers(keys.view)
+        self._contenders = Contenders(keys)
+        self.kv = KvService(keys, headers)
+        self.leases = LeaseService(keys, headers)
+        self.watches = WatchService(keys, headers)
+        self.locks = LockService(keys, headers, self._contenders)
+        self.elections = ElectionService(keys, headers, self._contenders)
+        self.cluster = ClusterService(
+            keys, headers, order, lambda: backend.supervisor.state.members
+        )
+        self.health = HealthService(keys, self.cluster)
 
     def declare(self) -> Services:
         """Return what the port serves."""
@@ -76,9 +77,10 @@ class EtcdServices:
             Streaming("/grpc.health.v1.Health/Watch", (), pb.HealthCheckRequest, self.health.watch),
         ]
         # fmt: on
-        return Services(methods, [Page("/version", cluster.version), *self.health.pages()])
+        return Services(
+            methods, [Page("/version", cluster.version), *self.health.pages()], self.close
+        )
 
     async def close(self) -> None:
-        """Let cancelled calls withdraw their keys, and disconnect. Call it once all calls have ended."""
+        """Let cancelled calls withdraw their keys."""
         await self._contenders.close(CLOSE_TIMEOUT_S)
-        self._upstream.pool.close()

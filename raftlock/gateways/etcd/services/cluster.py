@@ -1,15 +1,16 @@
 """What clients ask about the cluster itself: its status and members, and their own token."""
 
+import re
 from collections.abc import Mapping
 from http import HTTPStatus
 
 from msgspec.structs import replace
 
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link.client import NOTHING, KeyClient, Retry
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, PageAnswer, Query, RpcError
 from raftlock.gateways.etcd.services.responses import Headers
-from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
 from raftlock.gateways.order import Members, Order
 from raftlock.replica.clients.frames import DISK_FULL
 from raftlock_wire.answers import NamedValues
@@ -20,27 +21,26 @@ ETCD_VERSION = "3.6.0"
 and 3.7 would promise RangeStream."""
 DB_SIZE_MIN = 4_096
 """etcd's database is never empty, and etcdctl divides by its size."""
+_AUTHORITY = re.compile(rb"(\w[\w.-]*|\[[0-9A-Fa-f:.]+\])(:\d+)?")
 
 
 class ClusterService:
     """Like etcd, it ignores a token where none is needed, even an invalid one."""
 
-    def __init__(
-        self, upstream: Upstream, headers: Headers, order: Order, members: Members
-    ) -> None:
-        self._upstream = upstream
+    def __init__(self, keys: KeyClient, headers: Headers, order: Order, members: Members) -> None:
+        self._keys = keys
         self._headers = headers
         self._order = order
         self._members = members
 
     async def _node_status(self, call: Call) -> Mapping[str, int | str | bool]:
-        return (await self._upstream.ask(call, NodeStatus(0), NamedValues, Retry.IDEMPOTENT)).values
+        return (await self._keys.ask(call, NodeStatus(0), NamedValues, Retry.IDEMPOTENT)).values
 
     async def status(self, call: Call, _: pb.StatusRequest) -> pb.StatusResponse:
-        """Describe this node. It needs no leader."""
+        """Describe the link's node. It needs no leader."""
         call = replace(call, token=None)
         if call.requires_leader:
-            await self._upstream.read_serializable(call, NOTHING)
+            await self._keys.read_serializable(call, NOTHING)
         status = await self._node_status(call)
         size = max(int(status.get("key_space_size", 0)), DB_SIZE_MIN)
         return pb.StatusResponse(
@@ -58,20 +58,28 @@ class ClusterService:
         )
 
     async def alarm(self, call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
-        """List the alarms. The only one is that this node's disk is full."""
+        """List the alarms. The only one is that the disk of the link's node is full."""
         if request.action != pb.AlarmRequest.GET:
             raise Failure.ALARMS_ARE_READ_ONLY.error()
         status = await self._node_status(replace(call, token=None))
         response = pb.AlarmResponse(header=self._headers.latest())
         if status.get("full") == DISK_FULL and request.alarm in (pb.NONE, pb.NOSPACE):
-            response.alarms.add(memberID=self._order.node_id, alarm=pb.NOSPACE)
+            response.alarms.add(memberID=response.header.member_id, alarm=pb.NOSPACE)
         return response
 
     async def member_list(self, call: Call, request: pb.MemberListRequest) -> pb.MemberListResponse:
         """List the members that have a gateway. Clients replace their endpoints with these."""
-        read = self._upstream.read if request.linearizable else self._upstream.read_serializable
+        read = self._keys.read if request.linearizable else self._keys.read_serializable
         await read(replace(call, token=None), NOTHING)
         response = pb.MemberListResponse(header=self._headers.at(0))
+        if not self._keys.has_own_node:
+            # Its clients may be unable to reach anything but the address that has led them here.
+            if not _AUTHORITY.fullmatch(call.authority):
+                raise Failure.NO_AUTHORITY.error()
+            url = f"{'https' if self._order.tls_cert else 'http'}://{call.authority.decode()}"
+            node_id = response.header.member_id
+            response.members.add(ID=node_id, name=f"raftlock-{node_id}", clientURLs=[url])
+            return response
         for member in self._members():
             response.members.add(
                 ID=member.node_id,

@@ -17,12 +17,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from raftlock.gateways.callers import Caller
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link.client import KeyClient, Outcome, Retry
+from raftlock.gateways.etcd.link.watch import KeyWatch
 from raftlock.gateways.etcd.rpc import Call, RpcError
 from raftlock.gateways.etcd.services.operations import check
-from raftlock.gateways.etcd.upstream.client import Retry, Upstream
-from raftlock.gateways.etcd.upstream.watch import KeyWatch
-from raftlock_wire.answers import Answer
 from raftlock_wire.keys import (
     Compare,
     CompareResult,
@@ -115,9 +115,9 @@ def succeeded(answer: KeysResult) -> bool:
 class Contenders:
     """Queues and waits on behalf of callers."""
 
-    def __init__(self, upstream: Upstream) -> None:
-        self._upstream = upstream
-        self._withdrawals: set[asyncio.Task[None]] = set()
+    def __init__(self, keys: KeyClient) -> None:
+        self._keys = keys
+        self._withdrawals: dict[asyncio.Task[None], None] = {}
         self._won: deque[int] = deque(maxlen=WON_KEPT_MAX)
         """The mod_revisions with which the latest calls won. Nobody will withdraw those, so a
         repeated call need not write the key again, and changes as little as it does in etcd."""
@@ -126,40 +126,38 @@ class Contenders:
         """Wait to be the owner of a name. Raise RpcError, which is `lost` if the key is deleted."""
         if not lease:
             grant = GrantLease(0, 0, DEFAULT_TTL_MS)
-            lease = (await self._upstream.ask(call, grant, LeaseGranted, Retry.IDEMPOTENT)).lease
+            lease = (await self._keys.ask(call, grant, LeaseGranted, Retry.IDEMPOTENT)).lease
         put = Put(b"%b/%x" % (name, lease), value, lease)
         check(put.key, value=value)
-        creations: list[asyncio.Future[Answer]] = []
+        caller = await self._keys.caller(call)
+        call = replace(call, caller=caller)
+        creations: list[Outcome] = []
         try:
             joined = place = await self._join(call, name, put, creations)
             while place.ahead is not None:
-                with KeyWatch(
-                    self._upstream, call, place.ahead.key, b"", place.revision + 1
-                ) as watch:
+                with KeyWatch(self._keys, call, place.ahead.key, b"", place.revision + 1) as watch:
                     await watch.next()
                 place = await self._place(call, name, put.key, joined.created, Retry.ENDLESS)
             if not place.created:
                 raise lost.error()
         except RpcError, asyncio.CancelledError:
             if creations and len(self._withdrawals) < WITHDRAWALS_MAX:
+                # Without the credential, whose end may be what has ended the wait.
+                call = Call(call.peer, caller=Caller(caller.principal, caller.address))
                 task = asyncio.create_task(self._withdraw(call, put.key, creations[-1]))
-                self._withdrawals.add(task)
-                task.add_done_callback(self._withdrawals.discard)
+                self._withdrawals[task] = None
+                task.add_done_callback(self._withdrawals.pop)
             raise
         if creations:
             self._won.append(joined.revision)
         return Won(put.key, lease, joined.created, joined.revision, place.revision)
 
-    async def _join(
-        self, call: Call, name: bytes, put: Put, creations: list[asyncio.Future[Answer]]
-    ) -> _Place:
+    async def _join(self, call: Call, name: bytes, put: Put, creations: list[Outcome]) -> _Place:
         """Write the key. One that exists keeps its place. `creations` gets the attempts to create it."""
         create = Txn((created_at(put.key, 0),), (put, _youngest(name, 2)), (Range(put.key),))
         for _ in range(JOINS_MAX):
             request = WriteKeys(0, create)
-            answer = await self._upstream.ask(
-                call, request, KeysResult, Retry.IDEMPOTENT, creations
-            )
+            answer = await self._keys.ask(call, request, KeysResult, Retry.IDEMPOTENT, creations)
             if succeeded(answer):
                 return _Place(answer.revision, answer.revision, *found_by(answer)[1:])
             (own,) = found_by(answer)
@@ -169,7 +167,7 @@ class Contenders:
                 return await self._place(call, name, put.key, created, Retry.IDEMPOTENT)
             ahead = _youngest(name, 1, up_to=created - 1)
             rewrite = Txn((created_at(put.key, created),), (put, ahead))
-            answer = await self._upstream.write(call, rewrite, Retry.IDEMPOTENT)
+            answer = await self._keys.write(call, rewrite, Retry.IDEMPOTENT)
             if succeeded(answer):
                 return _Place(answer.revision, created, *found_by(answer))
         raise Failure.TOO_MANY_REQUESTS.error()
@@ -179,24 +177,23 @@ class Contenders:
     ) -> _Place:
         """Look at the queue. The read is linearizable, so a key whose lease has ended is not found."""
         look = Txn((created_at(key, created),), (_youngest(name, 1, up_to=created - 1),))
-        answer = await self._upstream.read(call, look, retry)
+        answer = await self._keys.read(call, look, retry)
         if not succeeded(answer):
             return _Place(answer.revision, 0)
         return _Place(answer.revision, created, *found_by(answer))
 
-    async def _withdraw(self, call: Call, key: bytes, creation: asyncio.Future[Answer]) -> None:
+    async def _withdraw(self, call: Call, key: bytes, creation: Outcome) -> None:
         """Delete the key if this attempt created it, and it is unchanged."""
         answer = await creation
         if isinstance(answer, KeysResult) and succeeded(answer):
-            call = replace(call, requires_leader=False, deadline_s=None)
             delete = Txn((_modified_at(key, answer.revision),), (Delete(key),))
             with contextlib.suppress(RpcError, TimeoutError):
                 async with asyncio.timeout(WITHDRAWAL_TIMEOUT_S):
-                    await self._upstream.write(call, delete, Retry.ENDLESS)
+                    await self._keys.write(call, delete, Retry.ENDLESS)
 
     async def close(self, timeout_s: float) -> None:
         """Give the withdrawals some time to finish."""
         if self._withdrawals:
-            _, unfinished = await asyncio.wait(self._withdrawals, timeout=timeout_s)
-            for task in unfinished:
-                task.cancel()
+            await asyncio.wait(self._withdrawals, timeout=timeout_s)
+        for task in self._withdrawals:
+            task.cancel()

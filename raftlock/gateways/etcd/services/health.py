@@ -8,10 +8,10 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link.client import NOTHING, KeyClient, Retry
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Page, PageAnswer, Query, RpcError, Stream
 from raftlock.gateways.etcd.services.cluster import ClusterService
-from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
 from raftlock_wire.keys import KeysResult
 from raftlock_wire.requests import ReadKeys
 
@@ -24,8 +24,8 @@ _Status = pb.HealthCheckResponse
 class HealthService:
     """Liveness needs only this node, so that the loss of a quorum gets nobody restarted."""
 
-    def __init__(self, upstream: Upstream, cluster: ClusterService) -> None:
-        self._upstream = upstream
+    def __init__(self, keys: KeyClient, cluster: ClusterService) -> None:
+        self._keys = keys
         self._cluster = cluster
 
     def pages(self) -> list[Page]:
@@ -48,10 +48,10 @@ class HealthService:
 
     async def _read_locally(self, call: Call) -> None:
         read = ReadKeys(0, NOTHING, stale=True)
-        await self._upstream.ask(replace(call, token=None), read, KeysResult, Retry.IDEMPOTENT)
+        await self._keys.ask(replace(call, token=None), read, KeysResult, Retry.IDEMPOTENT)
 
     async def _read_from_leader(self, call: Call) -> None:
-        await self._upstream.read(replace(call, token=None, requires_leader=True), NOTHING)
+        await self._keys.read(replace(call, token=None, requires_leader=True), NOTHING)
 
     async def _require_voter(self, call: Call) -> None:
         if (await self._cluster.status(call, pb.StatusRequest())).isLearner:
@@ -80,7 +80,7 @@ class HealthService:
         return _Status(status=_Status.SERVING)
 
     async def watch(self, call: Call, stream: Stream[pb.HealthCheckRequest, _Status]) -> None:
-        """Send the status. It never changes, because the gateway ends with its node."""
+        """Send the status. It never changes: the stream ends with the gateway."""
         request = await anext(aiter(stream), None) or pb.HealthCheckRequest()
         unknown = _Status(status=_Status.SERVICE_UNKNOWN)
         await stream.send(unknown if request.service else await self.check(call, request))

@@ -1,5 +1,6 @@
 """The KV service."""
 
+from raftlock.gateways.etcd.link.client import KeyClient, Retry
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call
 from raftlock.gateways.etcd.services.operations import CheckedTxn, delete_of, put_of, range_of
@@ -10,7 +11,6 @@ from raftlock.gateways.etcd.services.responses import (
     fill_range,
     fill_txn,
 )
-from raftlock.gateways.etcd.upstream.client import Retry, Upstream
 from raftlock_wire.keys import DeleteResult, KeysAnswer, PutResult, RangeResult, TxnResult
 from raftlock_wire.requests import CompactKeys
 
@@ -18,13 +18,13 @@ from raftlock_wire.requests import CompactKeys
 class KvService:
     """A write whose outcome is unknown is never repeated, so none takes effect twice."""
 
-    def __init__(self, upstream: Upstream, headers: Headers) -> None:
-        self._upstream = upstream
+    def __init__(self, keys: KeyClient, headers: Headers) -> None:
+        self._keys = keys
         self._headers = headers
 
     async def range(self, call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
         """Read keys."""
-        read = self._upstream.read_serializable if request.serializable else self._upstream.read
+        read = self._keys.read_serializable if request.serializable else self._keys.read
         answer = await read(call, range_of(request))
         assert isinstance(answer.result, RangeResult)
         response = pb.RangeResponse(header=self._headers.at(answer.revision))
@@ -33,7 +33,7 @@ class KvService:
 
     async def put(self, call: Call, request: pb.PutRequest) -> pb.PutResponse:
         """Set a key."""
-        answer = await self._upstream.write(call, put_of(request))
+        answer = await self._keys.write(call, put_of(request))
         assert isinstance(answer.result, PutResult)
         response = pb.PutResponse(header=self._headers.at(answer.revision))
         fill_put(response, answer.result)
@@ -43,7 +43,7 @@ class KvService:
         self, call: Call, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse:
         """Delete keys."""
-        answer = await self._upstream.write(call, delete_of(request))
+        answer = await self._keys.write(call, delete_of(request))
         assert isinstance(answer.result, DeleteResult)
         response = pb.DeleteRangeResponse(header=self._headers.at(answer.revision))
         fill_delete(response, answer.result)
@@ -53,11 +53,11 @@ class KvService:
         """Run a transaction. One that cannot write does not enter the log."""
         checked = CheckedTxn(request)
         if checked.writes:
-            answer = await self._upstream.write(call, checked.txn)
+            answer = await self._keys.write(call, checked.txn)
         elif checked.is_serializable:
-            answer = await self._upstream.read_serializable(call, checked.txn)
+            answer = await self._keys.read_serializable(call, checked.txn)
         else:
-            answer = await self._upstream.read(call, checked.txn)
+            answer = await self._keys.read(call, checked.txn)
         assert isinstance(answer.result, TxnResult)
         response = pb.TxnResponse(header=self._headers.at(answer.revision))
         fill_txn(response, answer.result)
@@ -66,5 +66,5 @@ class KvService:
     async def compact(self, call: Call, request: pb.CompactionRequest) -> pb.CompactionResponse:
         """Forget the events before a revision."""
         compact = CompactKeys(0, request.revision)
-        answer = await self._upstream.ask(call, compact, KeysAnswer, Retry.AT_MOST_ONCE)
+        answer = await self._keys.ask(call, compact, KeysAnswer, Retry.AT_MOST_ONCE)
         return pb.CompactionResponse(header=self._headers.at(answer.revision))

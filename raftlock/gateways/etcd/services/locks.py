@@ -5,6 +5,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link.client import KeyClient, Retry
+from raftlock.gateways.etcd.link.watch import KeyWatch
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Code, RpcError, Stream
 from raftlock.gateways.etcd.services.contenders import (
@@ -16,8 +18,6 @@ from raftlock.gateways.etcd.services.contenders import (
 )
 from raftlock.gateways.etcd.services.operations import check
 from raftlock.gateways.etcd.services.responses import Headers, fill_kv
-from raftlock.gateways.etcd.upstream.client import Retry, Upstream
-from raftlock.gateways.etcd.upstream.watch import KeyWatch
 from raftlock_wire.keys import Delete, KeyValue, Put, Txn
 
 type _Observed = Stream[pb.LeaderRequest, pb.LeaderResponse]
@@ -47,8 +47,8 @@ def _as_in_etcd[**P, R](
 class LockService:
     """A lock is held by the oldest key below its name."""
 
-    def __init__(self, upstream: Upstream, headers: Headers, contenders: Contenders) -> None:
-        self._upstream = upstream
+    def __init__(self, keys: KeyClient, headers: Headers, contenders: Contenders) -> None:
+        self._keys = keys
         self._headers = headers
         self._contenders = contenders
 
@@ -64,15 +64,18 @@ class LockService:
         """Delete the key that `lock` returned."""
         delete = Delete(request.key)
         check(delete.key)
-        answer = await self._upstream.write(call, delete, Retry.IDEMPOTENT)
+        # One node keeps attempts in order. If a second one succeeded through another node, the first
+        # could still arrive after the client's next Lock with this lease, and delete the holder's key.
+        retry = Retry.IDEMPOTENT if self._keys.has_own_node else Retry.AT_MOST_ONCE
+        answer = await self._keys.write(call, delete, retry)
         return pb.UnlockResponse(header=self._headers.at(answer.revision))
 
 
 class ElectionService:
     """An election is a lock whose key has a value."""
 
-    def __init__(self, upstream: Upstream, headers: Headers, contenders: Contenders) -> None:
-        self._upstream = upstream
+    def __init__(self, keys: KeyClient, headers: Headers, contenders: Contenders) -> None:
+        self._keys = keys
         self._headers = headers
         self._contenders = contenders
 
@@ -93,7 +96,7 @@ class ElectionService:
             # No campaign returns these. They would create a key, or one that never expires.
             raise Failure.NOT_ELECTED.error()
         put = Put(leader.key, request.value, leader.lease)
-        answer = await self._upstream.write(call, Txn((created_at(put.key, leader.rev),), (put,)))
+        answer = await self._keys.write(call, Txn((created_at(put.key, leader.rev),), (put,)))
         if not succeeded(answer):
             raise Failure.NOT_ELECTED.error()
         return pb.ProclaimResponse(header=self._headers.at(answer.revision))
@@ -104,7 +107,7 @@ class ElectionService:
         leader = _leader_key(request)
         check(leader.key)
         resign = Txn((created_at(leader.key, leader.rev),), (Delete(leader.key),))
-        answer = await self._upstream.write(call, resign, Retry.IDEMPOTENT)
+        answer = await self._keys.write(call, resign, Retry.IDEMPOTENT)
         return pb.ResignResponse(header=self._headers.at(answer.revision))
 
     @_as_in_etcd
@@ -112,7 +115,7 @@ class ElectionService:
         """Return the leader's key."""
         query = owner_of(request.name)
         check(query.key)
-        answer = await self._upstream.read(call, query)
+        answer = await self._keys.read(call, query)
         if not (found := found_by(answer)):
             raise Failure.NOBODY_ELECTED.error()
         return self._leader_is(found[0], answer.revision)
@@ -124,13 +127,11 @@ class ElectionService:
         query, sent_revision = owner_of(request.name), 0
         check(query.key)
         while True:
-            answer = await self._upstream.read(call, query, Retry.ENDLESS)
+            answer = await self._keys.read(call, query, Retry.ENDLESS)
             revision, leader = answer.revision, next(iter(found_by(answer)), None)
             if leader is None:
-                with KeyWatch(
-                    self._upstream, call, query.key, query.range_end, revision + 1
-                ) as watch:
-                    events = (await watch.next()).watched.events
+                with KeyWatch(self._keys, call, query.key, query.range_end, revision + 1) as watch:
+                    events = (await watch.next()).events
                 if not events:
                     continue
                 # There was no key, so the first event creates the leader's.
@@ -146,8 +147,8 @@ class ElectionService:
         It returns when the key is deleted, or when the watch is compacted.
         """
         sent_revision = leader.mod_revision
-        with KeyWatch(self._upstream, call, leader.key, b"", revision + 1) as watch:
-            while events := (await watch.next()).watched.events:
+        with KeyWatch(self._keys, call, leader.key, b"", revision + 1) as watch:
+            while events := (await watch.next()).events:
                 for event in events:
                     if not event.kv.version:
                         return 0

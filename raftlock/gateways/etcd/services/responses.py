@@ -2,9 +2,8 @@
 
 from collections.abc import Callable, Iterable
 
+from raftlock.gateways.etcd.link.view import ClusterView
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-from raftlock.gateways.etcd.upstream.view import ClusterView
-from raftlock.gateways.order import Order
 from raftlock_wire.keys import DeleteResult, KeyValue, PutResult, RangeResult, TxnResult
 
 _CLUSTER_ID_DIGITS = 16
@@ -14,16 +13,19 @@ _CLUSTER_ID_DIGITS = 16
 class Headers:
     """Makes the header of each response."""
 
-    def __init__(self, order: Order, view: ClusterView) -> None:
+    def __init__(self, view: ClusterView) -> None:
         self._view = view
-        cluster_id = int(order.cluster_id[:_CLUSTER_ID_DIGITS], 16)
-        self._header = pb.ResponseHeader(cluster_id=cluster_id, member_id=order.node_id)
+        self._header = pb.ResponseHeader()
+        self._source = "", 0
 
     def at(self, revision: int) -> pb.ResponseHeader:
         """Return a header to pass to a response's constructor, which copies it. It is reused."""
-        header = self._header
+        header, view = self._header, self._view
+        if (source := (view.cluster_id, view.node_id)) != self._source:
+            self._source, header.member_id = source, view.node_id
+            header.cluster_id = int(view.cluster_id[:_CLUSTER_ID_DIGITS], 16)
         header.revision = revision
-        header.raft_term = self._view.term
+        header.raft_term = view.term
         return header
 
     def latest(self) -> pb.ResponseHeader:

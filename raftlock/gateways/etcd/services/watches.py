@@ -6,12 +6,12 @@ from collections import deque
 from collections.abc import Sequence
 
 from raftlock.gateways.etcd.errors import Failure, call_tasks
+from raftlock.gateways.etcd.link.client import NOTHING, KeyClient, Retry
+from raftlock.gateways.etcd.link.watch import KeyWatch, size_of
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Code, RpcError, Stream
 from raftlock.gateways.etcd.services.operations import check
 from raftlock.gateways.etcd.services.responses import Headers, fill_kv
-from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
-from raftlock.gateways.etcd.upstream.watch import KeyWatch
 from raftlock.replica.watches.keys.watcher import encoded_size
 from raftlock_wire import limits
 from raftlock_wire.keys import NO_END, KeyEvent, KeysWatched
@@ -36,10 +36,10 @@ type _Stream = Stream[pb.WatchRequest, pb.WatchResponse]
 
 
 class WatchService:
-    """Serves watches from the events that the gateway's own node has applied."""
+    """Serves watches from the events that the link's node has applied."""
 
-    def __init__(self, upstream: Upstream, headers: Headers) -> None:
-        self.upstream = upstream
+    def __init__(self, keys: KeyClient, headers: Headers) -> None:
+        self.keys = keys
         self.headers = headers
         self.count = 0
         """Watches of all streams. The node does not count those whose client is behind."""
@@ -116,7 +116,7 @@ class _Watches:
         self, service: WatchService, call: Call, stream: _Stream, tasks: asyncio.TaskGroup
     ) -> None:
         self._service = service
-        self._upstream = service.upstream
+        self._keys = service.keys
         self._headers = service.headers
         self._call = call
         self._stream = stream
@@ -181,7 +181,7 @@ class _Watches:
         while self._is_taken(self._next_id) and not request.watch_id:
             self._next_id += 1
         source = KeyWatch(
-            self._upstream, self._call, key, request.range_end, start, prev_kv=request.prev_kv
+            self._keys, self._call, key, request.range_end, start, prev_kv=request.prev_kv
         )
         watch = _Watch(request.watch_id or self._next_id, request, source)
         self._watches[watch.id] = watch
@@ -196,7 +196,7 @@ class _Watches:
         return watch_id in self._watches or watch_id in self._compacted
 
     async def _present_revision(self) -> int:
-        return (await self._upstream.read(self._call, NOTHING, Retry.ENDLESS)).revision
+        return (await self._keys.read(self._call, NOTHING, Retry.ENDLESS)).revision
 
     async def _refuse(self, reason: str) -> None:
         response = self._canceled(NO_WATCH, reason)
@@ -259,15 +259,16 @@ class _Watches:
 
     async def _forward_next(self, watch: _Watch) -> None:
         """Send one batch, once the client has read the earlier ones."""
-        watched: KeysWatched | None
-        watched, size = await watch.source.next()
+        watched: KeysWatched | None = await watch.source.next()
+        assert watched is not None
+        size = size_of(watched)
         if self._sending.locked() and watched.events and self._held_size + size > HELD_SIZE_MAX:
             watch.source.rewind(watched.events[0].kv.mod_revision)
             watched, size = None, 0
         self._held_size += size
         try:
             async with self._sending:
-                watched = watched or (await watch.source.next()).watched
+                watched = watched or await watch.source.next()
                 responses, watched = self._responses(watch, watched), None
                 if responses:
                     # Together, since Go's client forgets earlier fragments if anything comes between.

@@ -3,15 +3,26 @@
 import asyncio
 import functools
 import inspect
+import random
+from types import SimpleNamespace
 
 import pytest
 
+from raftlock.client.net.connection import frames
+from raftlock.gateways.backend import Backend
+from raftlock.gateways.cluster.connector import LinkConnection
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core.link import LinkSession
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Peer, RpcError
 from raftlock.gateways.etcd.services import EtcdServices
-from raftlock.gateways.order import GatewayMember, Order
-from raftlock.transport.frames import frame
+from raftlock.gateways.order import GatewayMember, Order, State
+from raftlock.server.identity.authenticator import AccessAuthenticator
 from raftlock_wire.codec import pack
+from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
+from raftlock_wire.reading import read_answer, read_frame
+from raftlock_wire.requests import OpenLink
 from tests.unit.replica.kit import CLUSTER_ID, MS, Nodes
 from tests.unit.replica.simulated import run
 
@@ -22,66 +33,72 @@ QUIET_STEP_MS = 20
 
 
 class Link:
-    """The transport of one connection between a gateway and its node."""
+    """The host of a shard's client. It connects the core to one node, and again when that connection is lost."""
 
-    def __init__(self, nodes, node, protocol):
-        self._nodes, self._node, self._protocol = nodes, node, protocol
-        self._conn = nodes.connect(node, greet=False, gateway=True)
+    def __init__(self, nodes, node):
+        self._nodes, self.node = nodes, node
+        self.core = LinkSession(rng=random.Random(node), nonces=bytes)
         self.frames = []
-        self.is_open = True
+        self._conn = None
 
-    def write(self, data):
-        self.frames.append(data[4:])
-        self._nodes.send_bytes(self._conn, data[4:])
+    def now_us(self):
+        return int(asyncio.get_running_loop().time() * 1e6)
 
-    def set_write_buffer_limits(self, high):
-        pass
-
-    def get_write_buffer_size(self):
-        return 0
+    def link(self, _number):
+        self.core.calls.now_us = self.now_us()
+        return self.core
 
     def abort(self):
-        if self.is_open:
-            self.is_open = False
-            self._nodes.disconnect(self._conn)
-            self._protocol.connection_lost(None)
+        self._nodes.disconnect(self._conn)
+        self._conn = None
+        self.core.disconnected(self.now_us())
+
+    def send(self):
+        outbox = self.core.calls.outbox
+        if self._conn is None and self.node is not None:
+            self._conn = self._nodes.connect(self.node, greet=False, gateway=True)
+            self._nodes.send_bytes(self._conn, pack_own([OpenLink(1, 1, 1, None, None, "", True)]))
+        elif outbox:
+            for frame in frames(outbox, functools.partial(LinkConnection.encode, None)):
+                self.frames.append(frame[4:])
+                self._nodes.send_bytes(self._conn, frame[4:])
+            outbox.clear()
 
     def deliver(self):
         """Pass on what the node has sent, and return whether there was anything."""
-        messages = self._nodes.took(self._conn)
-        data = frame(pack([self._nodes.replicas[self._node].leader_id, *messages]))
-        while messages and data and self.is_open:
-            buffer = self._protocol.get_buffer(-1)
-            part, data = data[: len(buffer)], data[len(buffer) :]
-            buffer[: len(part)] = part
-            self._protocol.buffer_updated(len(part))
-        if self._conn in self._nodes.closed:
+        messages = self._nodes.took(self._conn) if self._conn else []
+        if messages and not self.core.calls.connected:
+            self.core.connected(read_answer(Op.LINK, messages[0]), self.now_us())
+        elif messages:
+            payload = pack([self._nodes.replicas[self.node].leader_id, *messages])
+            self.core.received(*read_frame(payload), self.now_us())
+        self.core.tick(self.now_us())
+        if self._conn in self._nodes.closed or self.core.calls.silent:
             self.abort()
         return bool(messages)
 
 
 class Gateway(EtcdServices):
-    """One node's gateway, with short forms of frequent calls."""
+    """A gateway that is linked to one node, with short forms of frequent calls."""
 
-    def __init__(self, nodes, node, *, access=""):
+    def __init__(self, nodes, node, *, access=None, is_separate=False):
+        self.node, self.link = node, Link(nodes, node)
+        self.authenticator = AccessAuthenticator()
+        if access is not None:
+            self.authenticator.allow(access)
         order = Order(
+            node_id=0 if is_separate else node,
+            supervisor_fd=-1,
             connections_max=9,
-            node_id=node,
-            cluster_id=CLUSTER_ID,
-            host="",
-            port=0,
-            node_fd=-1,
-            access=access,
+            access="access.toml" if access else "",
         )
         member = GatewayMember(node, f"http://n{node}:1", f"http://n{node}:3", learner=False)
-        super().__init__(order, lambda: (member,), self._dial)
-        self._nodes, self.node = nodes, node
-        self.links = []
-
-    async def _dial(self, identity, make_protocol):
-        protocol = make_protocol()
-        self.links.append(Link(self._nodes, self.node, protocol))
-        protocol.connection_made(self.links[-1])
+        supervisor = SimpleNamespace(state=State(CLUSTER_ID, members=(member,)))
+        shard, placed = ShardClient(self.link, 0), asyncio.Event()
+        placed.set()
+        own = None if is_separate else 0
+        router = SimpleNamespace(clients=[shard], home=shard, own=own, placed=placed)
+        super().__init__(Backend(order, supervisor, router, self.authenticator, pytest.fail))
 
     async def put(self, key, value=b"", call=CALL, **fields):
         """Return the revision."""
@@ -130,8 +147,10 @@ class Rig:
         while True:
             step_ms = QUIET_STEP_MS if quiet_steps > 20 else 1
             await asyncio.sleep(step_ms / 1_000)
+            for gateway in self.gateways:
+                gateway.link.send()
             self.nodes.step(step_ms * MS)
-            heard = [link.deliver() for gateway in self.gateways for link in gateway.links]
+            heard = [gateway.link.deliver() for gateway in self.gateways]
             quiet_steps = 0 if any(heard) else quiet_steps + 1
 
     def kill_leader(self):
@@ -162,8 +181,13 @@ def simulated(test):
             rig = Rig()
             async with asyncio.timeout(SIMULATED_S_MAX), asyncio.TaskGroup() as tasks:
                 running = tasks.create_task(rig.keep_running())
+                await until(lambda: all(one.link.core.calls.connected for one in rig.gateways))
                 await test(rig, **arguments)
                 running.cancel()
+            # Waiters start a withdrawal when they are cancelled, which the runner must find.
+            for task in asyncio.all_tasks() - {asyncio.current_task()}:
+                task.cancel()
+            await asyncio.sleep(0.001)
 
         run(main)
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link import watch
 from raftlock.gateways.etcd.services import watches
-from raftlock.gateways.etcd.upstream import watch
 from raftlock.replica.watches.keys import watcher
 from raftlock_wire import limits
 from tests.unit.gateways.etcd_services.rig import simulated
@@ -74,7 +74,7 @@ async def test_a_revision_stays_whole_if_the_connection_breaks_between_its_parts
     lease = await large_lease(rig)
     client = await watching(rig.follower, of_all())
     await rig.leader.revoke(lease)
-    link = rig.follower.links[-1]
+    link = rig.follower.link
     sent = len(link.frames)
     while len(link.frames) < sent + 3:
         await asyncio.sleep(0.0005)

@@ -97,7 +97,7 @@ async def test_a_transaction_that_exceeds_a_frame_fails_alone(rig):
     large = pb.TxnRequest(success=[put(b"%d" % n, value=LARGEST_BY_DEFAULT) for n in range(4)])
     await fails(rig.leader.kv.txn(CALL, large), Failure.TOO_LARGE)
     await rig.leader.put(b"k")
-    assert len(rig.leader.links) == 1
+    assert not rig.nodes.closed
 
 
 @simulated

@@ -96,7 +96,7 @@ def without_numbers(response):
 async def outcome(rig, method, request, gateway):
     """Return what the node was asked first, or else the answers."""
     await rig.leader.kv.delete_range(CALL, pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
-    sent, is_watch = len(gateway.links[0].frames), type(request) is pb.WatchRequest
+    sent, is_watch = len(gateway.link.frames), type(request) is pb.WatchRequest
     if isinstance(method, Unary):
         try:
             answers = [await method.handler(CALL, request)]
@@ -120,7 +120,7 @@ async def outcome(rig, method, request, gateway):
 
 
 def asked(gateway, since):
-    requests = [one for frame in gateway.links[0].frames[since:] for one in decode(frame)]
+    requests = [one for frame in gateway.link.frames[since:] for one in decode(frame)[1]]
     return [one for one in requests if one[0] != Op.NODE_STATUS]
 
 

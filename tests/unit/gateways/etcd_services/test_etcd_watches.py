@@ -6,7 +6,7 @@ import tracemalloc
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.services import watches
-from raftlock.gateways.etcd.upstream import connection
+from raftlock_wire import codec
 from tests.unit.gateways.etcd_services.rig import (
     CALL,
     NEEDS_LEADER,
@@ -131,7 +131,7 @@ async def test_a_client_that_does_not_read_holds_few_events_and_later_gets_all(r
         traces = tracemalloc.take_snapshot().traces
     finally:
         tracemalloc.stop()
-    decoded = sum(one.size for one in traces if one.traceback[0].filename == connection.__file__)
+    decoded = sum(one.size for one in traces if one.traceback[0].filename == codec.__file__)
     assert 100_000 < decoded < 2 * watches.HELD_SIZE_MAX
     assert client.responses.qsize() == 1
     client.reading.set()
@@ -161,6 +161,6 @@ async def test_a_watch_outlasts_a_partition_and_a_lost_connection_unless_it_need
     await fails(impatient.call, Failure.NO_LEADER)
     rig.heal()
     responses = await patient.rest(3)
-    rig.follower.links[0].abort()
+    rig.follower.link.abort()
     written.append(await rig.leader.put(b"k"))
     assert revisions(responses + await patient.rest()) == written

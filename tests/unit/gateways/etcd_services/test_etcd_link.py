@@ -1,18 +1,16 @@
-"""Retries, connections and authentication, as the calls of the services show them."""
+"""Retries, the shared link and authentication, as the calls of the services show them."""
 
 import asyncio
 
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link.client import REQUEST_TIMEOUT_US
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-from raftlock.gateways.etcd.rpc import Call, Peer
-from raftlock.gateways.etcd.upstream import pool
-from raftlock.gateways.etcd.upstream.client import REQUEST_TIMEOUT_S
+from raftlock.gateways.etcd.rpc import Call
 from raftlock.replica.access.authorization import Access, Rule, digest_of
 from raftlock_wire import limits
 from tests.unit.gateways.etcd_services.rig import (
     CALL,
     NEEDS_LEADER,
-    cancel,
     fails,
     simulated,
 )
@@ -22,14 +20,10 @@ def now_s():
     return asyncio.get_running_loop().time()
 
 
-def from_host(number):
-    return Call(Peer(f"10.0.1.{number}", f"10.0.1.{number}:1"))
-
-
 @simulated
 async def test_concurrent_calls_share_a_frame(rig):
     await rig.leader.put(b"first")
-    (link,) = rig.leader.links
+    link = rig.leader.link
     link.frames.clear()
     await asyncio.gather(*[rig.leader.put(b"%d" % n) for n in range(100)])
     assert len(link.frames) == 1
@@ -40,7 +34,7 @@ async def test_no_frame_exceeds_the_nodes_limits(rig):
     large = [rig.leader.put(b"%d" % n, bytes(limits.KEY_VALUE_SIZE_DEFAULT)) for n in range(9)]
     many = [rig.leader.get(b"none") for _ in range(limits.FRAME_MESSAGES_MAX + 1)]
     await asyncio.gather(*large, *many)
-    (link,) = rig.leader.links
+    link = rig.leader.link
     assert max(map(len, link.frames)) <= limits.FRAME_SIZE_MAX
     assert len(await rig.leader.get(b"0", b":", keys_only=True)) == 9
 
@@ -95,7 +89,7 @@ async def test_a_node_that_never_answers_times_out(rig):
     rig.nodes.frozen.add(rig.follower.node)
     began_s = now_s()
     await fails(rig.follower.get(b"k"), Failure.TIMED_OUT)
-    assert REQUEST_TIMEOUT_S <= now_s() - began_s < REQUEST_TIMEOUT_S + 1
+    assert 0 <= now_s() - began_s - REQUEST_TIMEOUT_US / 1e6 < 1
 
 
 @simulated
@@ -122,29 +116,6 @@ async def test_a_node_that_is_cut_off_still_serves_serializable_reads_and_its_st
 
 
 @simulated
-async def test_a_full_pool_closes_an_idle_connection_but_never_a_busy_one(rig, monkeypatch):
-    monkeypatch.setattr(pool, "CONNECTIONS_MAX", 2)
-    gateway = rig.leader
-    await gateway.lock(await gateway.grant())
-    waiters = [gateway.lock(0, from_host(n)) for n in (1, 2)]
-    await asyncio.sleep(0.1)
-    assert [link.is_open for link in gateway.links] == [False, True, True]
-    await fails(gateway.get(b"k"), Failure.TOO_MANY_REQUESTS)
-    await cancel(waiters[0])
-    await asyncio.sleep(0.1)
-    assert len(await gateway.contenders()) == 2
-
-
-@simulated
-async def test_an_idle_gateway_ends_up_without_connections(rig, monkeypatch):
-    monkeypatch.setattr(pool, "IDLE_S", 1)
-    await rig.leader.put(b"k")
-    await asyncio.sleep(REQUEST_TIMEOUT_S + 2)
-    assert not any(link.is_open for link in rig.leader.links)
-    assert await rig.leader.get(b"k")
-
-
-@simulated
 async def test_access_keys_are_passwords_and_tokens(rig):
     def authenticate(gateway, password):
         return gateway.cluster.authenticate(CALL, pb.AuthenticateRequest(password=password))
@@ -152,8 +123,9 @@ async def test_access_keys_are_passwords_and_tokens(rig):
     await fails(authenticate(rig.leader, "secret"), Failure.AUTH_NOT_ENABLED)
     replica = rig.nodes.replicas[rig.leader.node]
     rules = [Rule(frozenset({"app"}), frozenset({"lock"}), ("app/",))]
-    replica.allow(Access({digest_of("secret"): "app"}, rules))
-    gateway = rig.gateway(rig.leader.node, access="access.toml")
+    access = Access({digest_of("secret"): "app"}, rules)
+    replica.allow(access)
+    gateway = rig.gateway(rig.leader.node, access=access)
     for wrong in ("", "guess", "x" * (limits.AUTH_SIZE_MAX + 1)):
         await fails(authenticate(gateway, wrong), Failure.AUTH_FAILED)
     call = Call(CALL.peer, (await authenticate(gateway, "secret")).token)
@@ -161,7 +133,7 @@ async def test_access_keys_are_passwords_and_tokens(rig):
     await fails(gateway.put(b"other", call=call), Failure.PERMISSION_DENIED)
     await fails(gateway.put(b"app/k"), Failure.NO_USER)
     await fails(gateway.put(b"app/k", call=Call(CALL.peer, "\udc80")), Failure.INVALID_TOKEN)
-    replica.allow(Access({}, rules))
+    gateway.authenticator.allow(Access({}, rules))
     await fails(gateway.get(b"app/k", call=call), Failure.INVALID_TOKEN)
 
 
@@ -173,7 +145,7 @@ async def test_writes_beyond_the_work_of_one_entry_are_retried_and_take_effect_o
         success=[{"request_put": {"key": b"k"}}, {"request_range": {"key": b"large"}}]
     )
     await asyncio.gather(*[rig.leader.kv.txn(CALL, txn) for _ in range(count)])
-    assert len(rig.leader.links[0].frames) > 3
+    assert len(rig.leader.link.frames) > 2
     assert [kv.version for kv in await rig.leader.get(b"k")] == [count]
 
 

@@ -1,1 +1,0 @@
-"""The gateway as a client of its own node: connections, retries and watches."""
