@@ -16,6 +16,7 @@ from raftlock.transport.environment import DEFAULT_ENDPOINTS, flag_of, variable_
 __all__ = [
     "Inherited",
     "credential_options",
+    "endpoints_flag",
     "endpoints_option",
     "given",
     "group_options",
@@ -106,6 +107,11 @@ def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
         show_default=True,
         help=help_of("timeout"),
     )(command)
+    return endpoints_flag(command)
+
+
+def endpoints_flag(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add only --endpoints."""
     return click.option(
         "--endpoints",
         cls=Inherited,

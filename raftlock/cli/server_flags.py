@@ -1,7 +1,7 @@
 """A node's configuration as options, with errors that point at the flag, variable or file line."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -10,26 +10,37 @@ import click
 
 from raftlock.cli.connection_flags import Inherited
 from raftlock.cli.params import Integer, UserPath, origin
+from raftlock.server.config.access_file import read_access
 from raftlock.server.config.load import ServerConfig, anchored, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.server.config.toml_file import read_file
 
 
+def options_of(settings: Sequence[Setting]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return a decorator that adds a flag for each setting."""
+
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        for setting in reversed(settings):
+            bare: dict[str, Any] = {"is_flag": False, "flag_value": "on"} if setting.switch else {}
+            command = click.option(
+                setting.option,
+                setting.name,
+                # `raftlock --tls-ca … server` must not start a node without TLS.
+                cls=Inherited,
+                type=Integer(setting.low, setting.high) if setting.kind is int else str,
+                envvar=setting.variable,
+                **bare,
+                metavar=_metavar(setting),
+                help=_help(setting),
+            )(command)
+        return command
+
+    return add
+
+
 def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --config, and a flag for each field of the configuration."""
-    for setting in reversed(SETTINGS):
-        bare: dict[str, Any] = {"is_flag": False, "flag_value": "on"} if setting.switch else {}
-        command = click.option(
-            setting.option,
-            setting.name,
-            # `raftlock --tls-ca … server` must not start a node without TLS.
-            cls=Inherited,
-            type=Integer(setting.low, setting.high) if setting.kind is int else str,
-            envvar=setting.variable,
-            **bare,
-            metavar=_metavar(setting),
-            help=_help(setting),
-        )(command)
+    """Add --config, and a flag for each field of a node's configuration."""
+    command = options_of(SETTINGS)(command)
     return click.option(
         "--config",
         "config_file",
@@ -69,9 +80,35 @@ def read_config(config_file: Path | None, flags: dict[str, Any]) -> ServerConfig
     except ConfigError as error:
         if config_file is not None and error.field in in_file and error.field not in given:
             where = f"{config_file}{_line_of(config_file, error.field)}: {error.field}"
-        else:
-            where = f"{error.field}{_flag_or_variable(error.field)}"
-        raise click.UsageError(f"{where}: {error.problem}") from error
+            raise click.UsageError(f"{where}: {error.problem}") from error
+        raise usage_error(error, SETTINGS) from error
+
+
+def usage_error(error: ConfigError, settings: Sequence[Setting]) -> click.UsageError:
+    """Return an error that names the flag or variable of the bad setting."""
+    where = error.field
+    for setting in settings:
+        if setting.name == error.field:
+            where += f" ({origin(setting.name, setting.option, setting.variable)})"
+    return click.UsageError(f"{where}: {error.problem}")
+
+
+def check_access_file(path: str) -> None:
+    """Raise ConfigError if there is an access file, and it or one of its JWKS files cannot be used."""
+    for problem in jwks_problems(path, urls=False):
+        raise ConfigError("access", problem)
+
+
+def jwks_problems(path: str, *, urls: bool) -> Iterator[str]:
+    """Read the access file if there is one, and yield why its issuers' JWKS URLs, or else their files, cannot be loaded."""
+    for issuer in read_access(path).issuers if path else ():
+        if issuer.has_url == urls:
+            from raftlock.server.identity.jwks import JwksError, load_keys
+
+            try:
+                load_keys(issuer)
+            except JwksError as error:
+                yield f"jwks of {issuer.name}: {error}"
 
 
 def need_etcd_extra(asked_by: str) -> None:
@@ -79,13 +116,6 @@ def need_etcd_extra(asked_by: str) -> None:
     # Looking for a submodule raises if its parent is missing.
     if not all(map(find_spec, ("ngh2", "google", "google.protobuf"))):
         raise click.UsageError(f"{asked_by} needs ngh2 and protobuf: pip install 'raftlock[etcd]'")
-
-
-def _flag_or_variable(field: str) -> str:
-    for setting in SETTINGS:
-        if setting.name == field:
-            return f" ({origin(field, setting.option, setting.variable)})"
-    return ""
 
 
 def _line_of(file: Path, field: str) -> str:

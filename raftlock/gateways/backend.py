@@ -43,10 +43,14 @@ class Backend:
             raise kind(unknown=False, why=error.why) from None
 
     async def _wait_for_link(self) -> None:
-        has_cluster = bool(self.supervisor.state.cluster_id)
+        if self.order.is_separate:
+            timeout_s, why = CONNECT_S, "this gateway has not reached its cluster: its log says why"
+        elif self.supervisor.state.cluster_id:
+            timeout_s, why = CONNECT_S, "this node does not respond"
+        else:
+            timeout_s, why = NO_CLUSTER_S, "this node has no cluster yet"
         try:
-            async with asyncio.timeout(CONNECT_S if has_cluster else NO_CLUSTER_S):
+            async with asyncio.timeout(timeout_s):
                 await self.router.placed.wait()
         except TimeoutError:
-            why = "this node does not respond" if has_cluster else "this node has no cluster yet"
             raise NotServed(unknown=False, why=why) from None

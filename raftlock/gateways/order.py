@@ -24,10 +24,14 @@ PURPOSE_SIZE_MAX = 64
 class Order(msgspec.Struct, frozen=True, kw_only=True):
     """The gateway's configuration. It is a command-line argument, so it holds no secret."""
 
-    node_id: int
+    node_id: int = 0
+    """That of the gateway's node, or 0 for a separate gateway."""
+    endpoints: list[str] = []
+    """Where a separate gateway finds the cluster."""
+    worker: int = 0
     shard: int = 0
     shard_count: int = 1
-    supervisor_fd: int
+    supervisor_fd: int = -1
     """The inherited socket over which the worker connects to its supervisor."""
     http_fds: list[int] = []
     etcd_fds: list[int] = []
@@ -43,8 +47,16 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     tls_key: str = ""
     tls_ca: str = ""
     tls_client_ca: str = ""
+    link_cert: str = ""
+    link_key: str = ""
+    """What a separate gateway shows to the nodes. `tls_cert` and `tls_key` are for its own ports."""
     log_level: str = "info"
     log_format: str = "auto"
+
+    @property
+    def is_separate(self) -> bool:
+        """Return whether `raftlock gateway` supervises the worker, and not a node."""
+        return bool(self.endpoints)
 
     @property
     def has_access_rules(self) -> bool:
@@ -70,6 +82,53 @@ class State(msgspec.Struct, frozen=True):
     draining: bool = False
     """Whether the supervisor has been told to stop, although the worker still serves."""
     members: tuple[GatewayMember, ...] = ()
+    access_key: str | None = None
+    """A separate gateway's own API key or JWT."""
+    scrapes: int = 0
+    """Whenever this grows, a separate gateway's workers answer with `Sampled`."""
+
+
+class ShardLink(msgspec.Struct):
+    """A worker's link to one shard."""
+
+    shard: int
+    node: int
+    """The node that it leads to, or 0 while it is down."""
+    leader: int
+    """0 unless a leader has answered the last probe."""
+
+
+class Linked(msgspec.Struct, tag=True):
+    """The worker's links have changed."""
+
+    shards: list[ShardLink]
+
+
+class Refused(msgspec.Struct, tag=True):
+    """No node has accepted the worker's first link, and one has refused its credential or its configuration."""
+
+    why: str
+
+
+class Sampled(msgspec.Struct, tag=True):
+    """The worker's metrics."""
+
+    scrape: int
+    series: bytes
+    """`Series` as MessagePack."""
+
+
+type Note = Linked | Refused | Sampled
+"""What a separate gateway's worker writes to stdout, as a line of JSON."""
+
+
+def note_of(line: bytes) -> Note | None:
+    """Decode a line of a worker's output, or return None if it is no note."""
+    try:
+        note: Note = msgspec.json.decode(line, type=Note)
+    except msgspec.DecodeError:
+        return None
+    return note
 
 
 class Readiness(msgspec.Struct):

@@ -59,13 +59,6 @@ def serve(config: ServerConfig) -> None:
         raise StorageError(f"data_dir {config.data_dir}: {error}") from error
 
 
-def log_end(error: Exception) -> bool:
-    """Log a fatal error if the log is JSON, where a plain-text line would break parsers. Return whether it was logged."""
-    if logs.writes_json():
-        logs.event(log, "failed", level=logging.ERROR, why=str(error))
-    return logs.writes_json()
-
-
 def _open(config: ServerConfig) -> DataDir:
     try:
         config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)

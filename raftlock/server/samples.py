@@ -92,8 +92,7 @@ def node_samples(node: MeteredNode) -> Samples:
     if node.shipping is not None:
         _shipping(found, node.shipping)
     if node.gateway is not None:
-        found["raftlock_etcd_gateway_up"] = {_ONE: int(node.gateway.serving)}
-        found["raftlock_etcd_gateway_restarts_total"] = {_ONE: node.gateway.restarts}
+        found |= node.gateway.samples()
     if node.runner is not None:
         _disk(found, node, node.runner)
     return found

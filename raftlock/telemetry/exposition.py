@@ -29,6 +29,13 @@ class _Scrape(Collector):
         process = self._process
         for name, values in process.series.items():
             yield _family(BY_NAME[name], values)
+        by_worker: dict[str, dict[tuple[str, ...], float | Buckets]] = {}
+        for number, series in enumerate(process.workers):
+            for name, values in series.items():
+                labelled = {(*labels, str(number)): value for labels, value in values.items()}
+                by_worker.setdefault(name, {}).update(labelled)
+        for name, values in by_worker.items():
+            yield _family(BY_NAME[name]._replace(labels=(*BY_NAME[name].labels, "worker")), values)
         yield from ProcessCollector(pid=lambda: process.pid, registry=None).collect()
         for key, (name, text) in _GC_COUNTERS.items():
             family = CounterMetricFamily(name, text, labels=["generation"])

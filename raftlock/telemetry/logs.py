@@ -54,10 +54,11 @@ EVENTS = {
     "ships_not": "This node's shipper is on standby.",
     "shipped": "An audit segment was uploaded.",
     "ship_failed": "A shipping pass failed. Logged at most once a minute for each `kind`.",
-    "gateway_started": "The etcd gateway process started.",
-    "gateway_serving": "The etcd gateway accepts connections.",
-    "gateway_ended": "The etcd gateway process exited and will be restarted.",
-    "gateway_failed": "The etcd gateway could not start, or hit a bug. `why` has the reason.",
+    "gateway_started": "The gateway's process started, or that of a separate gateway's `worker`.",
+    "gateway_serving": "That process accepts connections.",
+    "gateway_ended": "That process exited and will be restarted.",
+    "gateway_failed": "That process could not start, or hit a bug. `why` has the reason.",
+    "cluster_unreachable": "No node has accepted a separate gateway's first link yet. Rate-limited.",
     "table_limit_proposed": "The leader derived a new default lock table limit from the smallest member's memory.",
     "version_proposed": "All members support a newer state machine version, and the leader proposes it.",
     "version_raised": "A newer state machine version applies from the next log entry.",
@@ -76,8 +77,8 @@ EVENTS = {
     "disk_full": "There is no space for the next WAL segment. New acquires, etcd leases and puts are refused.",
     "disk_has_room": "The WAL has space again.",
     "request": "Debug level: a frame of requests was received or forwarded.",
-    "http_request": "Debug level: an HTTP request was answered.",
-    "shard_unreachable": "An HTTP request or the web page needs another `shard`, and none of its nodes can be reached on the peer port. Rate-limited.",
+    "http_request": "Debug level: an HTTP request from `address` was answered.",
+    "shard_unreachable": "A gateway has no link to a `shard`, or reaches no leader there. A node's gateway uses the other shards' peer ports. Rate-limited.",
     "http_refused": "An HTTP request was refused. `reason` is `overloaded` or `host`. Rate-limited.",
     "http_failed": "A bug in an HTTP handler. The client got status 500 with the `request_id`.",
     "failed": "The node exits because of a bug, a disk error or an unusable data directory.",
@@ -125,12 +126,24 @@ def notice(
         logger.log(level, "", extra={"event": name, "fields": fields})
 
 
-def configure(*, level: str, log_format: str, node_id: int, stream: TextIO | None = None) -> None:
-    """Log to `stream`, by default stderr. `log_format` is auto, text or json."""
+def configure(
+    *,
+    level: str,
+    log_format: str,
+    node_id: int = 0,
+    worker: int | None = None,
+    stream: TextIO | None = None,
+) -> None:
+    """Log to `stream`, by default stderr. `log_format` is auto, text or json.
+
+    A separate gateway has no `node_id`, and each of its workers puts its number into every line.
+    """
     stream = sys.stderr if stream is None else stream
     as_text = log_format == "text" or (log_format == "auto" and stream.isatty())
     handler = logging.StreamHandler(stream)
     handler.setFormatter(TextFormatter() if as_text else JsonFormatter(node_id))
+    if worker is not None:
+        handler.addFilter(lambda record: setattr(record, "worker", worker) or True)  # type: ignore[func-returns-value]
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
@@ -143,11 +156,19 @@ def writes_json() -> bool:
     return any(isinstance(one.formatter, JsonFormatter) for one in logging.getLogger().handlers)
 
 
+def log_end(error: Exception) -> bool:
+    """Log a fatal error if the log is JSON, where a plain-text line would break parsers. Return whether it was logged."""
+    if writes_json():
+        event(logging.getLogger("raftlock"), "failed", level=logging.ERROR, why=str(error))
+    return writes_json()
+
+
 def _parts(record: logging.LogRecord) -> tuple[str, dict[str, object]]:
     name = getattr(record, "event", None)
+    who = {"worker": record.worker} if hasattr(record, "worker") else {}
     if name is None:
-        return "log", {"message": record.getMessage()}
-    return name, dict(record.fields)  # type: ignore[attr-defined]
+        return "log", {**who, "message": record.getMessage()}
+    return name, who | dict(record.fields)  # type: ignore[attr-defined]
 
 
 class TextFormatter(logging.Formatter):
@@ -182,7 +203,7 @@ class JsonFormatter(logging.Formatter):
         line: dict[str, object] = {
             "time": when.replace("+00:00", "Z"),
             "level": record.levelname.lower(),
-            "node": self._node_id,
+            **({"node": self._node_id} if self._node_id else {}),
             "logger": record.name,
             "event": name,
             **fields,

@@ -144,7 +144,7 @@ METRICS = (
     Metric("raftlock_jwks_keys", _G, "Public keys in use for a `[[jwt]]` table of the access file.", ("issuer",)),
     Metric("raftlock_jwks_failed", _G, "1 while an issuer's JWKS cannot be loaded; its last good keys stay in use.", ("issuer",)),
     Metric("raftlock_jwts_accepted_total", _C, "Connections accepted with a JWT, which was `verified` or found `cached`.", ("how",)),
-    Metric("raftlock_client_connections_open", _G, "Open client connections, plus HTTP requests in progress."),
+    Metric("raftlock_client_connections_open", _G, "Open client connections. Each link of a gateway counts as one."),
     Metric("raftlock_client_connections_max", _G, "The limit on client connections: `connections_max`, or what the open file limit leaves."),
     Metric("raftlock_client_connections_total", _C, "Incoming client connections, accepted or refused at the handshake.", ("outcome",)),
     Metric("raftlock_client_connections_refused_total", _C, "Client connections refused or dropped.", ("reason",)),
@@ -154,6 +154,13 @@ METRICS = (
     Metric("raftlock_received_bytes_total", _C, "Bytes of frames received.", ("from",)),
     Metric("raftlock_sent_frames_total", _C, "Frames sent.", ("to",)),
     Metric("raftlock_sent_bytes_total", _C, "Bytes of frames sent.", ("to",)),
+    # The gateway
+    Metric("raftlock_gateway_up", _G, "1 while the gateway's process has its ports open."),
+    Metric("raftlock_gateway_restarts_total", _C, "Restarts of that process."),
+    Metric("raftlock_gateway_cpu_seconds_total", _C, "Its CPU time, which `process_cpu_seconds_total` leaves out."),
+    Metric("raftlock_gateway_resident_memory_bytes", _G, "Its resident memory."),
+    Metric("raftlock_gateway_link_up", _G, "1 while it is connected to the shard. A node's gateway connects on first use.", ("to_shard",)),
+    Metric("raftlock_gateway_reload_failed", _G, "As `raftlock_reload_failed`, for the gateway, which reads the files itself.", ("files",)),
     # HTTP
     Metric("raftlock_http_requests_total", _C, "HTTP requests answered.", ("route", "code")),
     Metric("raftlock_http_request_duration_seconds", _H, "Duration of HTTP requests, including time spent waiting for a lock.", ("route",)),

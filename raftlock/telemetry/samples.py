@@ -46,6 +46,8 @@ class ProcessSamples(Struct):
     pid: int
     collections: list[dict[str, int]]
     """The statistics of its garbage collector."""
+    workers: list[Series] = []
+    """Of a separate gateway's supervisor: the metrics of each worker."""
 
     @classmethod
     def of(cls, samples: Samples) -> ProcessSamples:

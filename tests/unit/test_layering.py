@@ -80,6 +80,7 @@ ALLOWED = {
         "raftlock.replica",
         "raftlock.server",
         "raftlock.storage",
+        "raftlock.telemetry",
         "raftlock.templating",
         "raftlock.transport",
     },

@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any
 
 from raftlock.client.core.core import HELLO_ID
@@ -12,6 +13,8 @@ from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, framed
 from raftlock.client.net.connector import Connector, new_nonce
 from raftlock.gateways.core.link import LinkSession
 from raftlock.transport.dialer import Dialer
+from raftlock.transport.tls import why_of
+from raftlock_wire.answers import Answer, Forbidden, Welcome
 from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.requests import OpenLink
 
@@ -40,6 +43,8 @@ class LinkConnector(Connector):
         super().__init__(None)
         self._current_tls = tls
         self._authenticates = authenticates
+        self.refusal = ""
+        """Why a node has last refused the gateway itself, or "" if one has accepted it since."""
 
     def core(self, rng: Rng) -> LinkSession:
         """Return the core for another shard."""
@@ -56,7 +61,17 @@ class LinkConnector(Connector):
     async def open(self, wire: Connection, endpoint: str, dialer: Dialer) -> None:
         """Connect with the current certificates."""
         self._tls = self._current_tls()
+        wire.hello.add_done_callback(partial(self._greeted, endpoint))
         await super().open(wire, endpoint, dialer)
+
+    def _greeted(self, endpoint: str, hello: asyncio.Future[Answer]) -> None:
+        if hello.cancelled():
+            return
+        if isinstance(error := hello.exception(), ssl.SSLError) and "ALERT" in str(error.reason):
+            # In TLS 1.3 a client learns only after the handshake that its certificate was refused.
+            self.refusal = f"{endpoint}: {why_of(error)}"
+        elif error is None and isinstance(answer := hello.result(), Welcome | Forbidden):
+            self.refusal = f"{endpoint}: {answer.why}" if isinstance(answer, Forbidden) else ""
 
     async def reach(self, address: str) -> None:
         """Raise OSError, WireError or Unavailable unless a node answers at this address."""

@@ -37,6 +37,8 @@ class Router:
         """`own` is the shard of the gateway's node, if it has one. `count` is that of the shards until a node states it."""
         self._links = links
         self.own = own
+        self.title = "this gateway" if own is None else "this node"
+        """What messages call the server that a caller has reached."""
         self._requests_max = requests_max(connections_max)
         self._warn = warn
         self.is_stopping = False
@@ -104,7 +106,7 @@ class Router:
     def admit(self, number: int, caller: Caller, priority: Priority) -> None:
         """Raise NotServed if the gateway stops, or has no room for a request."""
         if self.is_stopping:
-            raise NotServed(unknown=False, why=STOPPING)
+            raise NotServed(unknown=False, why=f"{self.title} is being stopped")
         most = self._requests_max[priority]
         if sum([client.in_progress for client in self.clients]) >= most:
             counted = f"{most} requests"
@@ -115,13 +117,15 @@ class Router:
             return
         is_wait = priority is Priority.WAIT
         what = "blocking acquires and watches" if is_wait else "this kind of request"
-        why = f"{counted} are in progress on this node, which is its limit for {what}"
+        why = f"{counted} are in progress on {self.title}, which is its limit for {what}"
         self._warn("http_refused", address=caller.address, reason="overloaded", why=why)
         raise Overloaded(unknown=False, why=why, retry_after_ms=1_000)
 
     def explain(self, number: int, error: NotServed) -> NotServed:
         """Add to an error which shard it concerns, and why that has no link."""
         channel, shards = self._links.channels.get(number), self._links.set
+        if error.why == STOPPING:
+            error.why = f"{self.title} is being stopped"
         if channel is not None and channel.link.wire is None:
             error.why = channel.link.why_unreached
             if shards is not None and not shards.directory.set_id:

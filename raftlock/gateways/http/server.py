@@ -59,7 +59,7 @@ class HttpServer:
         LockHandlers(backend).add_to(self._routes)
         WatchHandler(backend, watches_max=connections_max // 4).add_to(self._routes)
         RecordsHandler(router).add_to(self._routes)
-        NodeHandlers(backend, self._samples).add_to(self._routes)
+        NodeHandlers(backend, self.samples).add_to(self._routes)
         self._hosts = HostCheck(order)
         PageHandlers(backend, self._hosts).add_to(self._routes)
         proxies = Networks.parse(order.trusted_proxies)
@@ -167,7 +167,8 @@ class HttpServer:
             histogram = self._durations[route] = Histogram(DURATION_US)
         histogram.observe(took_us)
 
-    def _samples(self) -> Samples:
+    def samples(self) -> Samples:
+        """Return the worker's metrics."""
         return {
             **self._more_samples(),
             "raftlock_http_connections_refused_total": {

@@ -9,13 +9,14 @@ from raftlock_wire.limits import ADDRESS_SIZE_MAX, MEMBERS_MAX, NODE_ID_MAX, SHA
 PORT_MAX = 65_535
 
 
-def split_address(address: str) -> tuple[str, int]:
+def split_address(address: str, *, any_port: bool = False) -> tuple[str, int]:
     """Return the host, without brackets, and the port. Raise ValueError, whose text follows the address in a message."""
     if "://" in address:
         raise ValueError("is a URL: write host:port, without the scheme")
     host, _, port = address.rpartition(":")
-    if not (re.fullmatch("[0-9]{1,5}", port) and 1 <= int(port) <= PORT_MAX and ":" in address):
-        raise ValueError(f"is not host:port with a port from 1 to {PORT_MAX}")
+    low = 0 if any_port else 1
+    if not (re.fullmatch("[0-9]{1,5}", port) and low <= int(port) <= PORT_MAX and ":" in address):
+        raise ValueError(f"is not host:port with a port from {low} to {PORT_MAX}")
     if not host:
         raise ValueError(f"has no host: write it before the port, as in 127.0.0.1:{port}")
     if not is_host(host) or len(address.encode()) > ADDRESS_SIZE_MAX:

@@ -80,10 +80,7 @@ class ServerConfig:
             setting.check(str(value) if setting.name == "data_dir" else value)
         if self.listen_host:
             check_host("listen_host", self.listen_host)
-        for pattern in self.http_host_patterns:
-            if not is_host(pattern.replace("*", "x")):
-                problem = f"{pattern!r:.60} is not a host name (leave out the scheme and the port)"
-                raise ConfigError("http_hosts", problem)
+        check_http_settings(self.http_host_patterns, self.http_connections_max)
         self._check_ports()
         try:
             _ = self.peer_list
@@ -94,11 +91,6 @@ class ServerConfig:
             for name in ("tls_cert", "tls_key", "tls_ca"):
                 if not getattr(self, name):
                     raise ConfigError(name, "TLS needs tls_cert, tls_key and tls_ca together")
-        if 0 < self.http_connections_max < HTTP_CONNECTIONS_MIN:
-            problem = (
-                f"leaves no room for renewals and health checks: use {HTTP_CONNECTIONS_MIN} or more"
-            )
-            raise ConfigError("http_connections_max", f"{self.http_connections_max} {problem}")
         if self.election_min_ms < 2 * self.heartbeat_ms:
             raise ConfigError(
                 "election_min_ms",
@@ -221,6 +213,19 @@ class ServerConfig:
     def http_host_patterns(self) -> list[str]:
         """Return the entries of http_hosts."""
         return self.http_hosts.replace(",", " ").split()
+
+
+def check_http_settings(host_patterns: list[str], connections_max: int) -> None:
+    """Validate http_hosts and http_connections_max, or raise ConfigError."""
+    for pattern in host_patterns:
+        if not is_host(pattern.replace("*", "x")):
+            problem = f"{pattern!r:.60} is not a host name (leave out the scheme and the port)"
+            raise ConfigError("http_hosts", problem)
+    if 0 < connections_max < HTTP_CONNECTIONS_MIN:
+        problem = (
+            f"leaves no room for renewals and health checks: use {HTTP_CONNECTIONS_MIN} or more"
+        )
+        raise ConfigError("http_connections_max", f"{connections_max} {problem}")
 
 
 def config_from(values: Mapping[str, Any]) -> ServerConfig:

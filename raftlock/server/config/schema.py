@@ -51,6 +51,8 @@ class Setting:
     address: bool = False
     advertised: bool = False
     """Whether the address is advertised for others to connect to."""
+    any_port: bool = False
+    """Whether port 0 may ask for a free one."""
     path: bool = False
     networks: bool = False
     """Whether it is a list of CIDR ranges, which a file may also give as an array."""
@@ -111,7 +113,7 @@ class Setting:
         elif not isinstance(value, str):
             raise ConfigError(self.name, f"{_show(value)} is not text")
         elif self.address and value != self.default:
-            check_address(self.name, value, advertised=self.advertised)
+            check_address(self.name, value, advertised=self.advertised, any_port=self.any_port)
         elif self.networks:
             try:
                 Networks.parse(value)
@@ -517,10 +519,12 @@ def example() -> str:
     return "\n".join(lines)
 
 
-def check_address(name: str, value: str, *, advertised: bool = True) -> None:
+def check_address(
+    name: str, value: str, *, advertised: bool = True, any_port: bool = False
+) -> None:
     """Validate host:port. An `advertised` address must be one that others can connect to."""
     try:
-        split_advertised(value) if advertised else split_address(value)
+        split_advertised(value) if advertised else split_address(value, any_port=any_port)
     except ValueError as error:
         raise ConfigError(name, f"{_show(value)} {error}") from error
 

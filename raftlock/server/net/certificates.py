@@ -1,23 +1,18 @@
-"""A node's TLS contexts, which are rebuilt when the certificate files change."""
+"""The TLS contexts of a node or a gateway, which are rebuilt when the certificate files change."""
 
 import logging
 import math
 import ssl
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import WatchedFiles
 from raftlock.server.log_throttle import NODE_LOG
 from raftlock.telemetry import logs
 from raftlock.transport.tls import BadPem, called, calling, earliest_expiry
 
-if TYPE_CHECKING:
-    from raftlock.gateways.order import Order
-
-FIELDS = ("tls_cert", "tls_key", "tls_ca", "tls_client_ca")
 SOON_S = 14 * 86_400.0
 """Warn about a certificate that expires within this time."""
 WARN_EVERY_S = 86_400.0
@@ -29,23 +24,27 @@ class Contexts(NamedTuple):
     for_clients: ssl.SSLContext | None = None
     for_members: ssl.SSLContext | None = None
     to_members: ssl.SSLContext | None = None
+    for_etcd: ssl.SSLContext | None = None
 
 
 class Certificates:
     """Provides the current TLS contexts, or None without TLS. Thread-safe; ask again for every connection."""
 
+    FIELDS: tuple[str, ...] = ("tls_cert", "tls_key", "tls_ca", "tls_client_ca")
+
     def __init__(
         self,
-        config: ServerConfig | Order,
+        config: object,
         *,
         clock: Callable[[], float] = time.monotonic,
         alpn: Sequence[str] = (),
-        log: logging.Logger = NODE_LOG,
     ) -> None:
-        """Read the files, or raise a ConfigError that names the setting at fault. `alpn` is offered to clients."""
+        """Read the files that `config` names in its FIELDS, or raise a ConfigError that names the one at fault.
+
+        `alpn` is offered on etcd's port.
+        """
         self._alpn = alpn
-        self._log = log
-        self._files = {name: getattr(config, name) for name in FIELDS if getattr(config, name)}
+        self._files = {name: path for name in self.FIELDS if (path := getattr(config, name))}
         self._watched = WatchedFiles(self._files.values(), clock=clock)
         self._clock = clock
         self._warn_at_s = clock()
@@ -54,8 +53,12 @@ class Certificates:
         self._contexts = self._read()
 
     def for_clients(self) -> ssl.SSLContext | None:
-        """Return the server context of the client, HTTP and etcd ports."""
+        """Return the server context of the client and HTTP ports."""
         return self._contexts.for_clients
+
+    def for_etcd(self) -> ssl.SSLContext | None:
+        """Return the server context of etcd's port, if there is an `alpn`."""
+        return self._contexts.for_etcd
 
     def for_members(self) -> ssl.SSLContext | None:
         """Return the server context of the peer port."""
@@ -64,6 +67,11 @@ class Certificates:
     def to_members(self) -> ssl.SSLContext | None:
         """Return the client context for connections to peers."""
         return self._contexts.to_members
+
+    @property
+    def has_files(self) -> bool:
+        """Return whether any connection uses TLS."""
+        return bool(self._files)
 
     @property
     def reload_failed(self) -> bool:
@@ -82,10 +90,10 @@ class Certificates:
                 self._contexts = self._read()
             except (ConfigError, OSError) as error:
                 # Perhaps only half of a new pair is written. Keep the old one, and retry at the next check.
-                logs.event(self._log, "tls_unreadable", level=logging.WARNING, why=str(error))
+                logs.event(NODE_LOG, "tls_unreadable", level=logging.WARNING, why=str(error))
             else:
                 self._watched.mark_in_use()
-                logs.event(self._log, "tls_read_again", files=" ".join(self._files.values()))
+                logs.event(NODE_LOG, "tls_read_again", files=" ".join(self._files.values()))
                 self._warn_at_s = self._clock()
 
     def soon(self) -> dict[str, int]:
@@ -103,7 +111,7 @@ class Certificates:
             self._warn_at_s = now_s + WARN_EVERY_S
             for name, days in self.soon().items():
                 logs.event(
-                    self._log,
+                    NODE_LOG,
                     "tls_expires",
                     level=logging.WARNING,
                     file=self._files[name],
@@ -111,22 +119,38 @@ class Certificates:
                 )
 
     def _read(self) -> Contexts:
-        if not self._files:
-            return Contexts()
-        cert, key, ca = (self._files[name] for name in FIELDS[:3])
-        client_ca = self._files.get("tls_client_ca")
         try:
-            contexts = Contexts(
-                # Members may act as clients: a node's health check presents the node's own certificate.
-                called(cert, key, callers=(client_ca, ca) if client_ca else (), alpn=self._alpn),
-                called(cert, key, callers=(ca,)),
-                calling(ca, cert, key),
-            )
+            contexts = self._build(*(self._files.get(name, "") for name in self.FIELDS))
         except BadPem as error:
             field = next(name for name, path in self._files.items() if path == error.path)
             raise ConfigError(field, error.problem) from error
         ends = {
-            name: earliest_expiry(path) for name, path in self._files.items() if name != "tls_key"
+            name: earliest_expiry(path) for name, path in self._files.items() if "key" not in name
         }
         self.expiries_s = {name: end_s for name, end_s in ends.items() if end_s is not None}
         return contexts
+
+    def _build(self, *paths: str) -> Contexts:
+        cert, key, ca, client_ca = paths
+        if not cert:
+            return Contexts()
+        # Members may act as clients: a node's health check presents the node's own certificate.
+        return self._for_callers(cert, key, (client_ca, ca) if client_ca else ())._replace(
+            for_members=called(cert, key, callers=(ca,)), to_members=calling(ca, cert, key)
+        )
+
+    def _for_callers(self, cert: str, key: str, cas: Sequence[str]) -> Contexts:
+        for_etcd = called(cert, key, callers=cas, alpn=self._alpn) if self._alpn else None
+        return Contexts(for_clients=called(cert, key, callers=cas), for_etcd=for_etcd)
+
+
+class GatewayCertificates(Certificates):
+    """Those of a separate gateway, which has one certificate for its callers and perhaps another for the nodes."""
+
+    FIELDS = ("server_cert", "server_key", "tls_client_ca", "tls_ca", "tls_cert", "tls_key")
+
+    def _build(self, *paths: str) -> Contexts:
+        cert, key, client_ca, ca, *own = paths
+        cas = (client_ca,) if client_ca else ()
+        contexts = self._for_callers(cert, key, cas) if cert else Contexts()
+        return contexts._replace(to_members=calling(ca, *own) if ca else None)

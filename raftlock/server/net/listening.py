@@ -57,13 +57,44 @@ def bind(field: str, host: str, port: int) -> list[socket.socket]:
                 one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 if family == socket.AF_INET6:
                     one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-                one.bind(address)
+                # With port 0, all addresses get the one that the first was given.
+                one.bind((address[0], port or sockets[0].getsockname()[1], *address[2:]))
             stack.pop_all()
     except OSError as error:
-        raise OSError(
-            f"{field}: cannot listen on {host}:{port}: {error.strerror or error}"
-        ) from error
+        raise _cannot_listen(field, host, port, error) from error
     return sockets
+
+
+def _cannot_listen(field: str, host: str, port: int, error: OSError) -> OSError:
+    return OSError(f"{field}: cannot listen on {host}:{port}: {error.strerror or error}")
+
+
+def listen_shared(field: str, host: str, port: int, count: int) -> list[list[socket.socket]]:
+    """Listen `count` times on one port, whose connections the kernel then spreads evenly. Raise like `listen`."""
+    groups = [first := bind(field, host, port)]
+    try:
+        # The first sockets get SO_REUSEPORT only once they listen, so they never join another program's port.
+        for one in first:
+            one.listen(LISTEN_BACKLOG)
+            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, count > 1)
+        for _ in range(count - 1):
+            groups.append(
+                [
+                    socket.create_server(
+                        one.getsockname(),
+                        family=one.family,
+                        backlog=LISTEN_BACKLOG,
+                        reuse_port=True,
+                    )
+                    for one in first
+                ]
+            )
+    except OSError as error:
+        for group in groups:
+            for one in group:
+                one.close()
+        raise _cannot_listen(field, host, port, error) from error
+    return groups
 
 
 class _Servers(list[asyncio.Server]):

@@ -17,6 +17,12 @@ def memory_limit(proc: Path = Path("/proc/self")) -> int:
     return min([physical, *finite, *_cgroup_limits(proc)])
 
 
+def resident_size() -> int:
+    """Return how many bytes of memory this process occupies, or 0 without /proc."""
+    pages = _read(Path("/proc/self/statm")).split()[1:2]
+    return sum(map(int, pages)) * os.sysconf("SC_PAGE_SIZE")
+
+
 def _cgroup_limits(proc: Path) -> Iterator[int]:
     """Yield the limits of this process's cgroup and of each ancestor that is visible, under cgroup v1 and v2."""
     for kind, mount_point, group in _memory_cgroups(proc):

@@ -18,6 +18,7 @@ from raftlock.audit.shipping.backoff import Backoff
 
 STEADY_S = 60.0
 """A child that ran for this long resets the restart backoff."""
+EXIT_POLL_S, EXIT_TIMEOUT_S = 0.005, 0.1
 LINE_SIZE_MAX = 64 << 10
 READ_SIZE = 64 << 10
 
@@ -53,11 +54,20 @@ class Supervisor(ABC):
 
     def stop(self, *, grace_s: float = 0.0) -> None:
         """Kill the child and stop the thread. With `grace_s`, the child first gets SIGTERM and that long to exit."""
+        self.stop_soon(grace_s=grace_s)
+        if self.is_running:
+            self._thread.join()
+
+    def stop_soon(self, *, grace_s: float) -> None:
+        """Begin to `stop`. No child is started from now on, and a later call can shorten the grace period."""
         self._grace_s = grace_s
         self._stopping = True
-        if self._thread.is_alive():
-            self._wake()
-            self._thread.join()
+        self._wake()
+
+    @property
+    def is_running(self) -> bool:
+        """Return whether the thread has started and not yet stopped."""
+        return self._thread.is_alive()
 
     def _wake(self) -> None:
         # If the pipe is full, the thread will wake anyway.
@@ -85,15 +95,19 @@ class Supervisor(ABC):
     def ended(self, code: int, again_in_s: float) -> None:
         """Note that a child has exited without being stopped. `code` is negative for a signal."""
 
+    def delay_s(self, ran_s: float) -> float:
+        """Return how long to wait before the next start."""
+        if ran_s >= STEADY_S:
+            self._backoff.reset()
+        return self._backoff.next_s()
+
     def _run(self) -> None:
         while not self._stopping:
             began_s = time.monotonic()
             code = self._run_child()
             if self._stopping:
                 break
-            if time.monotonic() - began_s >= STEADY_S:
-                self._backoff.reset()
-            wait_s = self._backoff.next_s()
+            wait_s = self.delay_s(time.monotonic() - began_s)
             self.ended(code, round(wait_s, 1))
             until_s = time.monotonic() + wait_s
             while not self._stopping and (left_s := until_s - time.monotonic()) > 0:
@@ -123,8 +137,13 @@ class Supervisor(ABC):
                 self._follow(process)
                 if self._grace_s:
                     process.terminate()
+                    began_s = time.monotonic()
+                    while process.poll() is None and time.monotonic() - began_s < self._grace_s:
+                        time.sleep(EXIT_POLL_S)
+                elif not self._stopping:
+                    # A child closes its output just before it exits, and a kill would hide its exit code.
                     with contextlib.suppress(subprocess.TimeoutExpired):
-                        process.wait(self._grace_s)
+                        process.wait(EXIT_TIMEOUT_S)
             finally:
                 process.kill()
                 self.pid = 0

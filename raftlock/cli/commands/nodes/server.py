@@ -3,7 +3,6 @@
 import json
 import os
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +13,14 @@ from raftlock.cli.lazy import Group
 from raftlock.cli.output import EXIT_ERROR, emit, fail, warn
 from raftlock.cli.params import Duration, json_option
 from raftlock.cli.progress import Progress
-from raftlock.cli.server_flags import need_etcd_extra, read_config, settings_options
+from raftlock.cli.server_flags import (
+    check_access_file,
+    jwks_problems,
+    need_etcd_extra,
+    read_config,
+    settings_options,
+)
 from raftlock.cli.tls import tls
-from raftlock.server.config.access_file import read_access
 from raftlock.server.config.addresses import parse_nodes
 from raftlock.server.config.exposure import check_exposure
 from raftlock.server.config.load import ServerConfig
@@ -53,8 +57,9 @@ def server(config_file: Path | None, **flags: Any) -> None:
     check_start(config)
     # Imported here, so that the other commands work in a client-only installation.
     from raftlock.cli.audit.errors import need_extra
-    from raftlock.server.main import log_end, serve
+    from raftlock.server.main import serve
     from raftlock.storage import StorageError
+    from raftlock.telemetry.logs import log_end
 
     if config.audit_tier:
         need_extra()
@@ -73,27 +78,13 @@ def check_start(config: ServerConfig) -> None:
     try:
         if config.tls_cert:
             Certificates(config)
-        if config.access:
-            for problem in _jwks_problems(config, urls=False):
-                raise ConfigError("access", problem)
+        check_access_file(config.access)
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     try:
         check_exposure(config)
     except ConfigError as error:
         raise click.UsageError(error.problem) from error
-
-
-def _jwks_problems(config: ServerConfig, *, urls: bool) -> Iterator[str]:
-    """Read the access file, and yield why its issuers' JWKS URLs, or else their files, cannot be loaded."""
-    for issuer in read_access(config.access).issuers:
-        if issuer.has_url == urls:
-            from raftlock.server.identity.jwks import JwksError, load_keys
-
-            try:
-                load_keys(issuer)
-            except JwksError as error:
-                yield f"jwks of {issuer.name}: {error}"
 
 
 @click.group(name="config", cls=Group)
@@ -150,7 +141,7 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     for name, days in Certificates(config).soon().items():
         ends = f"expires in {days} days" if days > 0 else "has expired"
         warn(f"{name}: a certificate {ends}")
-    for problem in _jwks_problems(config, urls=True) if config.access else ():
+    for problem in jwks_problems(config.access, urls=True):
         warn(problem)
     for name, near in unread(os.environ):
         suggestion = f"; did you mean {near}?" if near else ""

@@ -21,7 +21,7 @@ _SUMMED = "raftlock_jwts_accepted_total"
 
 
 class NodeHandlers:
-    """Handlers that describe the gateway's node, and are never forwarded to the leader."""
+    """Handlers that describe the gateway's node, or a separate gateway. Its supervisor answers them."""
 
     def __init__(self, backend: Backend, samples: Callable[[], Samples]) -> None:
         self._backend = backend
@@ -39,7 +39,7 @@ class NodeHandlers:
     async def _report[T](self, kind: str, shape: type[T]) -> T:
         report = await self._backend.supervisor.report(kind, shape)
         if report is None:
-            raise Problem("unavailable", "this node does not respond")
+            raise Problem("unavailable", f"{self._router.title} does not respond")
         return report
 
     async def healthz(self, _request: Request) -> Response:
@@ -86,12 +86,15 @@ class NodeHandlers:
             raise Problem("not-found", 'metrics are disabled on this node (metrics = "off")')
         from raftlock.telemetry.exposition import render
 
-        node, own = await self._report(METRICS, ProcessSamples), series_of(self._samples())
-        accepted: Any = node.series[_SUMMED]
-        for labels, count in own[_SUMMED].items():
-            accepted[labels] += count
-        node.series = own | node.series
-        text, content_type = render(node, request.header(b"accept") or "")
+        samples = await self._report(METRICS, ProcessSamples)
+        # A separate gateway's supervisor has asked all workers, this one included.
+        if not samples.workers:
+            own = series_of(self._samples())
+            accepted: Any = samples.series[_SUMMED]
+            for labels, count in own[_SUMMED].items():
+                accepted[labels] += count
+            samples.series = own | samples.series
+        text, content_type = render(samples, request.header(b"accept") or "")
         return Response(200, header_lines({"Content-Type": content_type, **NO_STORE}), text)
 
     async def openapi(self, request: Request) -> Response:

@@ -21,7 +21,7 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import LOOK_EVERY_S
 from raftlock.server.net import certificates
-from raftlock.server.net.certificates import FIELDS, Certificates
+from raftlock.server.net.certificates import Certificates
 from raftlock.transport.tls import calling, earliest_expiry
 from tests.pem import Signer, ca_without_key_usage
 
@@ -93,13 +93,13 @@ def rsa_key(_: bytes) -> bytes:
 def saved_as(folder: Path, field: str, change: Callable[[bytes], bytes]) -> ServerConfig:
     """Return the configuration of a node of which one file was changed."""
     signer = Signer(folder, "s")
-    files = dict(zip(FIELDS, (*signer.sign("node", HOST), signer.ca), strict=False))
+    files = dict(zip(Certificates.FIELDS, (*signer.sign("node", HOST), signer.ca), strict=False))
     changed = folder / "changed"
     changed.write_bytes(change(Path(files[field]).read_bytes()))
     return config(folder, *(files | {field: str(changed)}).values())
 
 
-@pytest.mark.parametrize("field", FIELDS[:3])
+@pytest.mark.parametrize("field", Certificates.FIELDS[:3])
 def test_files_saved_on_windows_are_read(tmp_path: Path, field: str) -> None:
     """With a byte order mark, CRLF and no last line ending; the expiry of the certificates is known too."""
     saved = saved_as(
