@@ -127,6 +127,7 @@ ADAPTERS = {
     "planning/files.py",
     "telemetry/logs.py",
     "telemetry/exposition.py",
+    "telemetry/samples.py",
 }
 """The modules in those folders that connect them to the operating system."""
 

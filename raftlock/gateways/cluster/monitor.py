@@ -50,7 +50,7 @@ class LinkMonitor:
                     self._tell(Refused(connector.refusal))
                 await _within(self._router.placed, PROBE_EVERY_S)
         self._probe()
-        await _within(self._has_leader, PROBE_EVERY_S)
+        await _within(self._has_leader, PROBE_TIMEOUT_US / 1e6)
 
     async def run(self) -> None:
         """Probe every shard until cancelled."""

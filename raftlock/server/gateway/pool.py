@@ -90,7 +90,7 @@ class WorkerProcess(Supervisor):
         """Log the exit."""
         self._has_reported = False
         fields = {**self._which, "code": code, "again_in_s": again_in_s}
-        logs.notice(log, "gateway_ended", fields, level=logging.WARNING)
+        logs.event(log, "gateway_ended", level=logging.WARNING, **fields)
         self._loop.call_soon_threadsafe(self._pool.ended, self, code)
 
 

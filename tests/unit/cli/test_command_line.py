@@ -72,9 +72,9 @@ def test_every_option_is_explained() -> None:
 
 @pytest.mark.parametrize("path", list(commands()), ids=" ".join)
 def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
-    """Each command has --json, but for groups and the node itself, which logs."""
+    """Each command has --json, but for groups and the servers, which log."""
     command = command_at(path)
-    if isinstance(command, click.Group) or path == ("server",):
+    if isinstance(command, click.Group) or path in {("server",), ("gateway",)}:
         return
 
     assert "--json" in {flag for p in command.params for flag in p.opts}

@@ -124,7 +124,7 @@ def test_every_event_is_documented() -> None:
     root = Path(__file__).resolve().parents[3]
     sources = "".join(path.read_text() for path in (root / "raftlock").rglob("*.py"))
     calls = re.findall(
-        r'(?:logs\.event\(\s*[\w.]+,|\.notice\(|\bNotice\(|\.warn\(|\.complain\()\s*"(\w+)"(?: if [^"\n]+ else "(\w+)")?',
+        r'(?:logs\.event\(\s*[\w.]+,|\.notice\(|\bNotice\(|\._?warn\(|\.complain\()\s*"(\w+)"(?: if [^"\n]+ else "(\w+)")?',
         sources,
     )
     used = {name for names in calls for name in names if name}

@@ -31,7 +31,7 @@ def gateway(endpoints: str, **flags: Any) -> None:
 
     \b
     Example:
-      raftlock gateway --endpoints 127.0.0.1:7401 --http 127.0.0.1:8080 --workers 2
+      raftlock gateway --endpoints 127.0.0.1:7401 --workers 2
 
     \b
     Exit codes:
