@@ -44,6 +44,7 @@ from raftlock.server.runtime.rlimit import clients_max, file_limit
 from raftlock.server.runtime.timer import TurnTimer
 from raftlock.server.shards.exchange import ShardExchange
 from raftlock.telemetry import logs
+from raftlock.transport.client_connection import GatewayConnection
 from raftlock.transport.connections import Connection
 from raftlock.transport.hosts import is_loopback
 from raftlock.transport.ports import ClientPort
@@ -85,7 +86,7 @@ class Node:
         room = clients_max(files=file_limit(), tls=bool(config.tls_cert))
         self.clients_max = min(room, config.connection_limits(memory_limit()).clients)
         self.client_count = 0
-        """Clients and links that have a descriptor."""
+        """Connections of clients, and links other than that of this node's gateway."""
         self.log_throttle = LogThrottle()
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
@@ -415,7 +416,7 @@ class Node:
         port.tag = self._next_conn_id
         self._next_conn_id += 1
         self._connections[port.tag] = port
-        self.client_count += isinstance(port, Connection)
+        self.client_count += _counts(port)
         self.tokens.opened(port.tag)
         self._replica.client_opened(
             port.tag,
@@ -464,7 +465,7 @@ class Node:
     def client_disconnected(self, connection: ClientPort) -> None:
         """Forget a client's connection."""
         if self._connections.pop(connection.tag, None) is not None and self._replica is not None:
-            self.client_count -= isinstance(connection, Connection)
+            self.client_count -= _counts(connection)
             self.tokens.closed(connection.tag)
             self._replica.client_closed(connection.tag)
             self.wake()
@@ -563,11 +564,6 @@ class Node:
         return self._store
 
     @property
-    def connection_count(self) -> int:
-        """Return how many clients are attached."""
-        return len(self._connections)
-
-    @property
     def peer_addresses(self) -> dict[NodeId, str]:
         """Return the address of every peer. Thread-safe."""
         return self._peers.addresses
@@ -585,3 +581,7 @@ class Node:
     def cluster_id(self) -> str:
         """Return the cluster's ID, or "" while the node has none."""
         return self._store.cluster_id or ""
+
+
+def _counts(port: ClientPort) -> bool:
+    return isinstance(port, Connection) and not isinstance(port, GatewayConnection)

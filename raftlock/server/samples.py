@@ -33,6 +33,7 @@ class MeteredNode(Protocol):
     """The parts of a node that have metrics."""
 
     meter: Meter
+    client_count: int
     clients_max: int
     certificates: Certificates
     reloader: Reloader
@@ -49,10 +50,6 @@ class MeteredNode(Protocol):
     @property
     def store(self) -> DataDir:
         """Return the data directory."""
-
-    @property
-    def connection_count(self) -> int:
-        """Return the number of attached clients."""
 
     def peer_is_connected(self, peer: NodeId) -> bool:
         """Return whether the outbound connection to a peer is up."""
@@ -72,7 +69,7 @@ def node_samples(node: MeteredNode) -> Samples:
     found["raftlock_reload_failed"] = {
         (name,): int(failed) for name, failed in node.reloader.failed.items()
     }
-    found["raftlock_client_connections_open"] = {_ONE: node.connection_count}
+    found["raftlock_client_connections_open"] = {_ONE: node.client_count}
     found["raftlock_client_connections_max"] = {_ONE: node.clients_max}
     if node.replica is not None:
         _consensus(found, node, node.replica)

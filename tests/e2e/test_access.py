@@ -162,10 +162,10 @@ def test_http_accepts_the_key_as_a_bearer_token(guarded: Guarded) -> None:
         401,
         "the access file does not allow this client to read this lock",
     )
-    assert get("billing/9", "wrong") == (
-        401,
-        "the hello was refused: the API key is not in the access file",
-    )
+    with grows(
+        guarded.cluster.http(2), 'raftlock_client_connections_refused_total{reason="access_key"}'
+    ):
+        assert get("billing/9", "wrong") == (401, "the API key is not in the access file")
 
 
 def test_http_hides_a_lock_from_a_client_that_may_not_read_it(guarded: Guarded) -> None:

@@ -1,4 +1,4 @@
-"""One HTTP connection with many requests: its session, its API keys and a change of leader."""
+"""One HTTP connection with many requests: the worker's session, API keys and a change of leader."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ def guarded(tmp_path):
         made.cluster.stop_all()
 
 
-def test_a_connection_keeps_its_session_across_a_failover_but_not_across_keys(guarded):
+def test_callers_share_a_session_across_a_failover_but_not_their_locks(guarded):
     cluster = guarded.cluster
     leader = asyncio.run(cluster.leader())
     follower = next(i for i in cluster.ids if i != leader)
@@ -66,7 +66,7 @@ def test_a_connection_keeps_its_session_across_a_failover_but_not_across_keys(gu
         assert acquire("billing", "billing/1") == 200
         billing, ops = shown("ops", "billing/1"), shown("ops", "a")
         assert (billing[:2], ops[:2]) == (("billing", address), ("ops", address))
-        assert billing[2] != ops[2]
+        assert billing[2] == ops[2]
 
         guarded.write("billing")
         wait_for(lambda: ask("ops", "a")[0] == 401, "the revoked key is still accepted")

@@ -62,7 +62,7 @@ def refusals(cluster: Cluster, event: str) -> set[object]:
     return {line["reason"] for line in events(log_of(cluster, 1), event)}
 
 
-@pytest.mark.parametrize(("files", "polls"), [(700, 158), (4_096, 2_048)])
+@pytest.mark.parametrize(("files", "polls"), [(700, 286), (4_500, 2_048)])
 def test_long_polls_leave_room_for_everybody_else(tmp_path: Path, files: int, polls: int) -> None:
     """At the limit, be it that of requests or of descriptors, only one more long poll is refused, and that is logged."""
     body = json.dumps(WAIT)
@@ -97,10 +97,10 @@ def test_long_polls_leave_room_for_everybody_else(tmp_path: Path, files: int, po
         becomes(cluster.http(1), refused_series, 1)
 
 
-def test_idle_http_connections_make_way_for_either_port(tmp_path: Path) -> None:
-    """They hold every descriptor that HTTP may have. A probe gets in, and so do more clients than their port's reserve."""
+def test_idle_http_connections_make_way_and_cost_the_client_port_nothing(tmp_path: Path) -> None:
+    """They hold every descriptor that HTTP may have. A probe gets in, and so do native clients."""
     with node_with(700, tmp_path) as cluster, contextlib.ExitStack() as sockets:
-        for _ in range(300):
+        for _ in range(600):
             sockets.enter_context(connect(cluster))
         wait_until(lambda: "limit" in refusals(cluster, "client_refused"))
         for _ in range(150):

@@ -41,7 +41,7 @@ def logged(cluster: Cluster, node_id: int, name: str, **fields: object) -> dict[
 
 
 def test_a_callers_id_leads_to_the_leaders_log(talkative: Cluster) -> None:
-    """X-Request-Id stands in the follower's `http_request` with a connection's id, and that id in the leader's `request`."""
+    """X-Request-Id stands in the follower's `http_request` with the caller's address, and that in the leader's `request`."""
     leader = asyncio.run(talkative.leader())
     follower = next(i for i in talkative.ids if i != leader)
     becomes(talkative.http(follower), "raftlock_leader_id", leader)
@@ -54,8 +54,10 @@ def test_a_callers_id_leads_to_the_leaders_log(talkative: Cluster) -> None:
     with urllib.request.urlopen(request, timeout=60) as response:
         returned = response.headers["X-Request-Id"]
     taken = logged(talkative, follower, "http_request", request_id="order-7")
-    forwarded = logged(talkative, follower, "request", conn=taken["conn"], to=f"node-{leader}")
-    admitted = logged(talkative, leader, "request", conn=taken["conn"], to="log")
+    forwarded = logged(
+        talkative, follower, "request", addresses=taken["address"], to=f"node-{leader}"
+    )
+    admitted = logged(talkative, leader, "request", addresses=taken["address"], to="log")
 
     assert (returned, taken["code"], taken["method"]) == ("order-7", "200", "POST")
     assert (forwarded["from"], admitted["from"]) == ("client", f"node-{follower}")

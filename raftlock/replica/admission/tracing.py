@@ -18,4 +18,13 @@ def trace_notice(
     ids = ",".join(str(message.id) for message in messages[:TRACED_MAX])
     source = "client" if origin.local else f"node-{origin.node}"
     target = "log" if serving else f"node-{leader_id or 'none'}"
-    return Notice("request", {"conn": origin.conn_id, "ids": ids, "from": source, "to": target})
+    fields: dict[str, int | str] = {
+        "conn": origin.conn_id,
+        "ids": ids,
+        "from": source,
+        "to": target,
+    }
+    if origin.is_link:
+        senders = (origin.sender_of(message.id) for message in messages[:TRACED_MAX])
+        fields["addresses"] = ",".join(sender.address for sender in senders)
+    return Notice("request", fields)

@@ -12,10 +12,10 @@ import pytest
 
 from raftlock.admin.bootstrap import BootstrapError, ask_node
 from raftlock.audit import AuditDamaged
-from raftlock.gateways.http.server import HttpServer
 from raftlock.replica.effects import Effects
 from raftlock.replica.handshake import BootstrapSet
 from raftlock.server import main as run
+from raftlock.server import node as node_module
 from raftlock.server.config.load import config_from
 from raftlock.server.data_dir import open_store
 from raftlock.server.node import Node
@@ -45,11 +45,24 @@ def a_node(folder: Path) -> tuple[Node, BootstrapSet]:
             "node_id": 1,
             "data_dir": str(folder),
             "audit": "off",
+            "http": "off",
             **dict(zip(names, addresses, strict=True)),
         }
     )
     first = membership([Member(NodeId(1), store.incarnation, "127.0.0.1:1", "127.0.0.1:2")])
     return Node(config, store), BootstrapSet(cluster_id_of(first), first.encode(), 60_000)
+
+
+def while_starting(monkeypatch, step):
+    """Run a step when the peer port is open, and the client port is about to."""
+    listen = node_module.listen
+
+    async def listen_late(field, *arguments, **options):
+        if field == "client_address":
+            await step()
+        return await listen(field, *arguments, **options)
+
+    monkeypatch.setattr(node_module, "listen", listen_late)
 
 
 @pytest.mark.usefixtures("_collector")
@@ -60,12 +73,12 @@ async def test_a_bootstrap_before_the_node_listens_everywhere_starts_one_core(
     node, command = a_node(tmp_path)
     cores = []
 
-    async def bootstrapped(_: HttpServer) -> None:
+    async def bootstrapped() -> None:
         assert node.bootstrap(command) == ""
         cores.append(node.replica)
         await node.stop()
 
-    monkeypatch.setattr(HttpServer, "start", bootstrapped)
+    while_starting(monkeypatch, bootstrapped)
     await node.run()
 
     assert [node.replica] == cores
@@ -79,13 +92,13 @@ async def test_a_node_that_fails_while_it_stops_ends_all_the_same(
     """It has said goodbye to some, and lets nobody in: only kill -9 would end it, since it is stopped once."""
     node, command = a_node(tmp_path)
 
-    async def bootstrapped(_: HttpServer) -> None:
+    async def bootstrapped() -> None:
         assert node.bootstrap(command) == ""
         monkeypatch.setattr(node.replica, "stop", Mock(side_effect=RuntimeError("a bug")))
         with pytest.raises(RuntimeError, match="a bug"):
             await node.stop()
 
-    monkeypatch.setattr(HttpServer, "start", bootstrapped)
+    while_starting(monkeypatch, bootstrapped)
     await node.run()
 
     assert "raftlock-disk" not in [thread.name for thread in threading.enumerate()]
@@ -101,10 +114,10 @@ async def test_a_bootstrap_that_fails_halfway_ends_the_node(
     monkeypatch.setattr(node, "start_replica", Mock(side_effect=error))
     said = []
 
-    async def bootstrapped(_: HttpServer) -> None:
+    async def bootstrapped() -> None:
         said.extend(node.bootstrap(command) for _ in range(2))
 
-    monkeypatch.setattr(HttpServer, "start", bootstrapped)
+    while_starting(monkeypatch, bootstrapped)
     with pytest.raises(type(error)):
         await node.run()
 
@@ -118,12 +131,12 @@ async def test_a_node_warns_once_of_addresses_that_it_does_not_listen_on(
     """A node on a copied directory has the membership of the original, and would send clients there."""
     node, command = a_node(tmp_path)
 
-    async def bootstrapped(_: HttpServer) -> None:
+    async def bootstrapped() -> None:
         assert node.bootstrap(command) == ""
         await asyncio.sleep(0)
         await node.stop()
 
-    monkeypatch.setattr(HttpServer, "start", bootstrapped)
+    while_starting(monkeypatch, bootstrapped)
     await node.run()
 
     logged = [vars(record) for record in caplog.records]

@@ -67,9 +67,9 @@ async def opened(folder: Path, *, handshakes_max: int = 100) -> AsyncIterator[Op
         lambda _, why: made.refused.put_nowait(why),
         handshakes_max=handshakes_max,
     )
-    with socket.create_server((HOST, 0)) as free:
-        made.number = free.getsockname()[1]
-    await port.listen(HOST, made.number, backlog=100)
+    listener = socket.create_server((HOST, 0))
+    made.number = listener.getsockname()[1]
+    port.listen([listener], backlog=100)
     try:
         yield made
     finally:
@@ -88,37 +88,6 @@ async def test_final_message_arrives_despite_unread_input(tmp_path: Path) -> Non
 
     assert heard == len(b"too large").to_bytes(4, "big") + b"too large"
     assert (await port.recorder.made).principal == "ann"
-
-
-async def test_unsupported_address_family_is_skipped(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """A name may have addresses of both; where none is left the node says why."""
-    create, opened = socket.create_server, []
-
-    def without_ipv6(address: Any, *, family: int, backlog: int) -> socket.socket:
-        if family == socket.AF_INET6:
-            raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
-        opened.append(address)
-        return create(address, backlog=backlog)
-
-    async def both(host: str, port: int, **_: object) -> list[Any]:
-        addresses = [(socket.AF_INET6, ("::1", port, 0, 0))]
-        addresses += [(socket.AF_INET, (HOST, port))] * (host == "both")
-        return [(family, socket.SOCK_STREAM, 6, "", address) for family, address in addresses]
-
-    monkeypatch.setattr(socket, "create_server", without_ipv6)
-    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", both)
-    port = PacedPort(lambda: None, asyncio.Protocol, lambda *_: None, handshakes_max=1)
-
-    await port.listen("both", 0, backlog=1)
-    await asyncio.sleep(0)
-    port.close()
-    await asyncio.sleep(0)
-    with pytest.raises(OSError, match="not supported"):
-        await port.listen("ipv6", 0, backlog=1)
-
-    assert opened == [(HOST, 0)]
 
 
 async def test_silent_handshake_delays_others_only_briefly(
