@@ -31,6 +31,8 @@ class Backend:
         """Return who sends a request, once the cluster can be asked. Raise NotServed."""
         if not self.router.placed.is_set():
             await self._wait_for_link()
+        if self.router.is_unformed:
+            await self.router.refresh()
         authenticator = self.authenticator
         try:
             return authenticator.identify(

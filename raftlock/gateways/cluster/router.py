@@ -17,6 +17,7 @@ PAGE_MARGIN = 8
 STOP_POLL_S = 0.005
 CLOSE_TIMEOUT_S = 0.25
 """For closing the sessions, which otherwise expire."""
+REFRESH_TIMEOUT_S = 2.0
 NOT_FORMED = "the set of shards has not formed yet: every shard must be running"
 
 
@@ -81,6 +82,15 @@ class Router:
         number = shard_of_prefix(prefix, self.count) if only is None else only
         return range(self.count) if number is None else (number,)
 
+    @property
+    def is_unformed(self) -> bool:
+        """Return whether the set had not formed when a node last described it."""
+        return (shards := self._links.set) is not None and not shards.directory.set_id
+
+    async def refresh(self) -> None:
+        """Ask a node to describe the set again."""
+        await self._links.refresh(REFRESH_TIMEOUT_S, force=True)
+
     def label(self, number: int) -> str:
         """Return what precedes a message about one shard."""
         return f"shard {number}: " if self.count > 1 else ""
@@ -107,6 +117,8 @@ class Router:
         """Raise NotServed if the gateway stops, or has no room for a request."""
         if self.is_stopping:
             raise NotServed(unknown=False, why=f"{self.title} is being stopped")
+        if self.own not in (None, number) and self.is_unformed:
+            raise NotServed(unknown=False, why=self.label(number) + NOT_FORMED)
         most = self._requests_max[priority]
         if sum([client.in_progress for client in self.clients]) >= most:
             counted = f"{most} requests"
@@ -123,12 +135,12 @@ class Router:
 
     def explain(self, number: int, error: NotServed) -> NotServed:
         """Add to an error which shard it concerns, and why that has no link."""
-        channel, shards = self._links.channels.get(number), self._links.set
+        channel = self._links.channels.get(number)
         if error.why == STOPPING:
             error.why = f"{self.title} is being stopped"
         if channel is not None and channel.link.wire is None:
             error.why = channel.link.why_unreached
-            if shards is not None and not shards.directory.set_id:
+            if self.is_unformed:
                 error.why = NOT_FORMED
             elif number != self.own:
                 self._warn("shard_unreachable", shard=number, why=error.why)

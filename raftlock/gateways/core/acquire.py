@@ -102,6 +102,17 @@ class CallerAcquire(Acquire):
         if self._state is State.QUEUED:
             self._cancel(NotServed(unknown=False, why=errors.STOPPING), now_us)
 
+    def cut_off(self, now_us: int) -> None:
+        """End a wait because no node has been reachable for ANSWER_TIMEOUT_US."""
+        if self._state is State.QUEUED:
+            self.lose_patience("", now_us)
+
+    def cluster_gone(self) -> None:
+        """Finish. A waiter does not move to the cluster that has replaced its own."""
+        if self._has_waited:
+            self._tell(NotServed(unknown=True, why=errors.REPLACED))
+        super().cluster_gone()
+
     def lose_patience(self, why: str, now_us: int) -> None:
         """Tell the caller that there was no session, or no confirmation of a cancel, in time."""
         if self.begun:

@@ -19,6 +19,25 @@ class FairCalls(Calls):
         self._queued: set[Call] = set()
         self._excess = 0
         """What the attempts in flight weigh beyond one each. It only falls in `refill`."""
+        self.cut_off_us: int | None = None
+        """When the connection was lost or fell silent, unless a node has been heard since."""
+
+    def heard(self, now_us: int) -> None:
+        """Record that something was received."""
+        super().heard(now_us)
+        self.cut_off_us = None
+
+    def hold_back(self, *, holds: bool) -> None:
+        """Stop or resume sending attempts, while another node is sought."""
+        super().hold_back(holds=holds)
+        if holds and self.cut_off_us is None:
+            self.cut_off_us = self.now_us
+
+    def lost_connection(self, now_us: int) -> None:
+        """Handle a lost connection."""
+        super().lost_connection(now_us)
+        if self.cut_off_us is None:
+            self.cut_off_us = now_us
 
     def _put(self, sender: Sender | None, request: Request) -> None:
         self.outbox.append((sender, request))

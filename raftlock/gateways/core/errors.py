@@ -16,6 +16,7 @@ from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
 
 STOPPING = "this node is being stopped"
+REPLACED = "its cluster was replaced"
 UNCONFIRMED = "the cluster did not confirm the request in time"
 _ENDING = "the lock was force-released, and is freed when its lease expires"
 _NOT_HELD = "the token does not hold the lock; stop any work that relies on it"

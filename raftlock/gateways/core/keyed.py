@@ -77,7 +77,7 @@ class KeyedAcquire(CallerAcquire):
     def cluster_gone(self) -> None:
         """Fail. In the new cluster, the key and its session mean nothing."""
         if self._call is not None and self._call.attempts:
-            self._finish(NotServed(unknown=True, why="its cluster was replaced"))
+            self._finish(NotServed(unknown=True, why=errors.REPLACED))
 
     @property
     def _nonce(self) -> bytes:

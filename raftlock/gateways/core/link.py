@@ -11,7 +11,7 @@ from raftlock.client.core.session import Sessions, SessionView
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import RaftlockError
 from raftlock.gateways.core import errors
-from raftlock.gateways.core.acquire import CallerAcquire
+from raftlock.gateways.core.acquire import ANSWER_TIMEOUT_US, CallerAcquire
 from raftlock.gateways.core.calls import WEIGHT_SIZE, FairCalls
 from raftlock.gateways.core.errors import NotServed
 from raftlock.gateways.core.keyed import KeyedAcquire
@@ -189,9 +189,20 @@ class LinkSession(ClientSession):
         super().tick(now_us)
         for acquire in self.patience.take_due(now_us):
             acquire.lose_patience(self.why_no_session, now_us)
+        if (end_us := self._waits_end_us) is not None and now_us >= end_us:
+            self.window.cut_off_us = None
+            for acquire in list(self.acquires):
+                acquire.cut_off(now_us)
         self.window.refill(now_us)
+
+    @property
+    def _waits_end_us(self) -> int | None:
+        """When the waiters are told that no node of their shard can be reached."""
+        return (
+            None if (since_us := self.window.cut_off_us) is None else since_us + ANSWER_TIMEOUT_US
+        )
 
     def next_deadline_us(self) -> int | None:
         """Return when `tick` is next due, or None."""
-        times = (super().next_deadline_us(), self.patience.next_us())
+        times = (super().next_deadline_us(), self.patience.next_us(), self._waits_end_us)
         return min((at_us for at_us in times if at_us is not None), default=None)

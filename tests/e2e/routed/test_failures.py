@@ -8,8 +8,10 @@ import signal
 import aiohttp
 import pytest
 
+from raftlock.client import Client
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
+from tests.e2e.node import log_of, wait_until
 from tests.e2e.routed.conftest import HANG_S, Api, logs_of, until
 from tests.e2e.shard_set import ShardSet
 from tests.e2e.test_shards import called
@@ -76,7 +78,8 @@ async def test_waiters_and_watches_outlive_the_linked_node(tmp_path, how):
         assert told == "ended granted ended granted ended"
 
 
-async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):
+@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=lambda how: how.name)
+async def test_a_shard_that_is_down_affects_only_its_names(tmp_path, how):
     async with running(tmp_path, nodes=1) as (shards, api):
         remote, own, name = shards.shards[1], shards.name_on(0), shards.name_on(1)
         grant = await api.hold(name)
@@ -85,7 +88,7 @@ async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):
         async with api.watch(prefix="") as events:
             await events.through("synced")
 
-            remote.kill(1)
+            remote.signal(1, how)
             await api.hold(own)
             await api.shown("Shard 1 Unreachable", "Shard 0 Healthy")
             *problems, page, search, seen = await asyncio.gather(
@@ -105,6 +108,7 @@ async def test_a_shard_that_is_down_affects_only_its_names(tmp_path):
         assert len((await api.get("Locks", "/api/v1/locks", shard=0))["locks"]) == 1
 
         # The waiter that was told "unknown" is withdrawn once its shard is back.
+        remote.kill(1)
         remote.start(1)
         await api.has_waiters(name, 0)
         assert (await api.post("release", grant))["released"]
@@ -141,3 +145,49 @@ async def test_a_waiter_does_not_move_to_a_cluster_that_replaces_its_shard(tmp_p
             lambda: asyncio.to_thread(shards.shards[0].get, 1, "/metrics"),
             lambda got: gauge in got[1],
         )
+
+
+async def test_other_shards_are_refused_until_the_set_has_formed(tmp_path):
+    shards = ShardSet(tmp_path)
+    (own, late), name = shards.shards, shards.name_on(1)
+    try:
+        await asyncio.to_thread(own.start_all)
+        await own.leader()
+        async with aiohttp.ClientSession() as session:
+            api = Api(session, own.http(1))
+            await until(lambda: api.get("Status", "/statusz"), lambda status: "id" in status)
+            problem = await api.acquire(name)
+
+            await asyncio.to_thread(late.start_all)
+            await asyncio.to_thread(shards.wait_until_joined)
+            await api.hold(name)
+    finally:
+        shards.stop_all()
+
+    assert (problem["status"], problem["outcome"]) == (503, "not_taken")
+    assert problem["detail"].startswith("shard 1: the set of shards has not formed")
+
+
+async def test_a_shard_is_found_after_all_its_members_have_changed(tmp_path):
+    async with running(tmp_path, nodes=1) as (shards, api):
+        remote = shards.shards[1]
+        grant = await api.hold(shards.name_on(1))
+
+        def move():
+            remote.start(2)
+            wait_until(lambda: "listening" in log_of(remote, 2))
+            with Client(remote.endpoint(1)) as whole:
+                client = whole.shard(1)
+                new = {"incarnation": client.identify_node(remote.peer(2)).incarnation}
+                addresses = {"peer_address": remote.peer(2), "client_address": remote.endpoint(2)}
+                client.add_member(2, **new, **addresses, reason="move")
+                wait_until(lambda: all(one.behind == 0 for one in client.members().members))
+                client.promote_member(2, **new, reason="move")
+                old = client.members().members[0].incarnation
+                client.remove_member(1, incarnation=old, reason="move")
+
+        await asyncio.to_thread(move)
+
+        # The removed node still runs, and accepts links.
+        assert (await api.post("release", grant))["released"]
+        assert await linked_node(api) == 2
