@@ -77,27 +77,22 @@ def single(tmp_path):
     return cluster
 
 
-def test_a_dead_gateway_is_restarted_and_its_node_is_not_ready_meanwhile(single):
-    """Another program takes the port in between, so one restart fails."""
-    with single:
+def test_a_dead_gateway_is_restarted_and_new_connections_wait_for_it(single):
+    with single, contextlib.closing(HTTPConnection(single.endpoint(1))) as http:
         wait_until_ready(single, 1)
         pid = gateway_pid(single, 1)
         single.native.signal(1, signal.SIGSTOP)
         os.kill(pid, signal.SIGKILL)
-        with eventually(lambda: take_port(single.endpoint(1)), "the port"):
-            single.native.signal(1, signal.SIGCONT)
-            failed = eventually(lambda: events(single, 1, "gateway_failed"), "a failed start")
-            status, why = single.native.get(1, "/readyz")
-            _, metrics = single.native.get(1, "/metrics")
-        wait_until_ready(single, 1)
+        eventually(lambda: has_ended(pid), "the end of the gateway")
+        http.request("POST", "/v3/kv/put", json.dumps({"key": text("k")}))
+        single.native.signal(1, signal.SIGCONT)
 
-        assert (status, "etcd gateway is not running" in why) == (503, True)
-        assert "\nraftlock_etcd_gateway_up 0" in metrics
-        assert "Address already in use" in failed[0]["why"]
-        assert (failed[0]["node"], failed[0]["logger"]) == (1, "raftlock.etcd")
+        assert http.getresponse().status == 200
+        wait_until_ready(single, 1)
         assert events(single, 1, "gateway_ended")[0]["code"] == -signal.SIGKILL
-        assert post(single.endpoint(1), "kv/put", {"key": text("k")})[0] == 200
-        assert "\nraftlock_etcd_gateway_up 1" in single.native.get(1, "/metrics")[1]
+        _, metrics = single.native.get(1, "/metrics")
+        assert "\nraftlock_etcd_gateway_up 1" in metrics
+        assert "\nraftlock_etcd_gateway_restarts_total 1" in metrics
 
 
 def test_a_stopping_node_ends_waiting_calls_and_then_its_gateway(single):

@@ -1,6 +1,6 @@
 """The key space that etcd's clients use: its operations, their results, and the answers that hold them.
 
-A node and its etcd gateway exchange these. The requests are in `requests`, and the log holds the
+Nodes and gateways exchange these. The requests are in `requests`, and the log holds the
 writing ones. Fields have the names and meanings of etcd's API.
 
 A range is `key` and `range_end`. An empty `range_end` means just that key, and a single zero byte

@@ -262,7 +262,6 @@ KEYS_PER_LEASE_MAX = 5_000
 KEY_EVENTS_SIZE_MAX = 8 << 20
 """The latest changes, from which watches are served."""
 KEY_WATCHES_MAX = 20_000
-KEY_WATCHES_PER_CONNECTION_MAX = 10_000
 """A gateway's connection is shared by all clients with the same host and identity."""
 KEY_WATCH_BATCH_SIZE = 256 << 10
 """An event takes no further revision once it has this many bytes."""

@@ -93,7 +93,7 @@ class Op(IntEnum):
     SHARD_GENESIS = 46
     SET_SHARDS = 47
 
-    # Requests about the key space, which only a node's etcd gateway sends.
+    # Requests about the key space, which only a gateway sends.
     WRITE_KEYS = 48
     READ_KEYS = 49
     COMPACT_KEYS = 50
@@ -129,7 +129,7 @@ class Event(IntEnum):
     WATCH_ENDED = 10
 
     KEYS_WATCHED = 48
-    """The one event of a watch of keys. Only a node's etcd gateway gets it."""
+    """The one event of a watch of keys. Only a gateway gets it."""
 
 
 class ListBy(IntEnum):

@@ -433,7 +433,7 @@ class ReadBackup(Request, tag=int(Op.BACKUP)):
 
 
 class KeyRequest(Request):
-    """A request of a node's etcd gateway. Its types express every limit, unless `check` says more."""
+    """A request that only a gateway sends. Its types express every limit, unless `check` says more."""
 
     id: Number
 

@@ -1,1 +1,1 @@
-"""Watches of the key space, which a node serves to its etcd gateway from the ring of events."""
+"""Watches of the key space, which a node serves to gateways from the ring of events."""

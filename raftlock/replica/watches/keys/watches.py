@@ -111,19 +111,10 @@ class KeyWatches:
 
     def _refusal(self, origin: ClientConnection, request: WatchKeys, now_us: int) -> Answer | None:
         subscriber = self._subscribers.get(origin.conn_id)
-        own = subscriber.watchers if subscriber else {}
-        if request.watch in own:
+        if subscriber and request.watch in subscriber.watchers:
             return bad_request(request.id, "watch", f"{request.watch} is open on this connection")
-        for quota, count, most in (
-            (
-                "key_watches_per_connection",
-                0 if origin.is_link else len(own),
-                limits.KEY_WATCHES_PER_CONNECTION_MAX,
-            ),
-            ("key_watches", self.count, limits.KEY_WATCHES_MAX),
-        ):
-            if count >= most:
-                return QuotaExceeded(id=request.id, final=False, quota=quota, limit=most)
+        if self.count >= (most := limits.KEY_WATCHES_MAX):
+            return QuotaExceeded(id=request.id, final=False, quota="key_watches", limit=most)
         return NoQuorum(id=request.id, why=WHY_CUT_OFF) if self._cut_off.holds(now_us) else None
 
     def _open(self, origin: ClientConnection, request: WatchKeys) -> Answer:

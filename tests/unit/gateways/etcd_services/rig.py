@@ -55,7 +55,7 @@ class Link:
 
     def send(self):
         outbox = self.core.calls.outbox
-        if self._conn is None and self.node is not None:
+        if self._conn is None:
             self._conn = self._nodes.connect(self.node, greet=False, gateway=True)
             self._nodes.send_bytes(self._conn, pack_own([OpenLink(1, 1, 1, None, None, "", True)]))
         elif outbox:
@@ -70,7 +70,7 @@ class Link:
         if messages and not self.core.calls.connected:
             self.core.connected(read_answer(Op.LINK, messages[0]), self.now_us())
         elif messages:
-            payload = pack([self._nodes.replicas[self.node].leader_id, *messages])
+            payload = pack([self._nodes.replicas[self.core.node_id].leader_id, *messages])
             self.core.received(*read_frame(payload), self.now_us())
         self.core.tick(self.now_us())
         if self._conn in self._nodes.closed or self.core.calls.silent:

@@ -2,17 +2,23 @@
 
 import asyncio
 
+import pytest
+
+from raftlock.gateways.core.calls import WEIGHT_SIZE, WINDOW
 from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.link.client import REQUEST_TIMEOUT_US
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-from raftlock.gateways.etcd.rpc import Call
+from raftlock.gateways.etcd.rpc import Call, Peer
 from raftlock.replica.access.authorization import Access, Rule, digest_of
 from raftlock_wire import limits
 from tests.unit.gateways.etcd_services.rig import (
     CALL,
     NEEDS_LEADER,
+    Client,
+    cancel,
     fails,
     simulated,
+    until,
 )
 
 
@@ -163,3 +169,107 @@ async def test_a_full_disk_is_an_alarm_and_stops_puts_but_not_deletes(rig):
     assert (alarm.memberID, alarm.alarm) == (rig.leader.node, pb.NOSPACE)
     disarm = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE)
     await fails(cluster.alarm(CALL, disarm), Failure.ALARMS_ARE_READ_ONLY)
+
+
+@simulated
+async def test_an_idle_gateway_sends_nothing(rig):
+    await rig.follower.lock(0)
+    waiter = rig.follower.lock(0)
+    await asyncio.sleep(1)
+    rig.follower.link.frames.clear()
+    await asyncio.sleep(10)
+    assert (rig.follower.link.frames, waiter.done()) == ([], False)
+
+
+@simulated
+async def test_large_writes_wait_for_the_window_and_let_another_host_pass(rig):
+    gateway, value = rig.leader, bytes(limits.KEY_VALUE_SIZE_DEFAULT)
+    rig.nodes.frozen.add(gateway.node)
+    large = [asyncio.create_task(gateway.put(b"large", value)) for _ in range(100)]
+    small = asyncio.create_task(gateway.put(b"small", call=Call(Peer("10.0.0.8", "10.0.0.8:1"))))
+    await asyncio.sleep(0.05)
+    assert sum(map(len, gateway.link.frames)) < WINDOW * WEIGHT_SIZE + len(value)
+
+    await cancel(large.pop())
+    rig.nodes.frozen.clear()
+
+    assert await small < sorted(await asyncio.gather(*large))[50]
+    assert [kv.version for kv in await gateway.get(b"large")] == [99]
+
+
+@simulated
+async def test_the_one_attempt_of_a_write_may_take_the_whole_timeout(rig):
+    await rig.follower.get(b"k")
+    rig.nodes.frozen.add(rig.follower.node)
+    put = asyncio.create_task(rig.follower.put(b"k"))
+    await asyncio.sleep(3)
+    assert not put.done()
+    assert sum(b"\xc4\x01k" in frame for frame in rig.follower.link.frames) == 2
+
+
+@simulated
+async def test_a_lost_connection_fails_only_the_writes_that_it_carried(rig):
+    link = rig.leader.link
+    carried = asyncio.create_task(rig.leader.put(b"carried"))
+    await until(lambda: link.frames)
+    link.core.calls.hold_back(holds=True)
+    held_back = asyncio.create_task(rig.leader.put(b"held back"))
+    await asyncio.sleep(0)
+    link.abort()
+    link.core.calls.hold_back(holds=False)
+
+    await fails(carried, Failure.TIMED_OUT)
+    await held_back
+    assert [kv.version for kv in await rig.leader.get(b"a", b"z")] == [1, 1]
+
+
+@simulated
+async def test_a_revoked_key_ends_waits_and_watches_and_withdraws_the_waiter(rig):
+    rules = [Rule(frozenset({"app", "other"}), frozenset({"lock"}), ("x/",))]
+    keys = {digest_of("kept"): "other"}
+    access = Access(keys | {digest_of("secret"): "app"}, rules)
+    rig.nodes.replicas[rig.leader.node].allow(access)
+    gateway = rig.gateway(rig.leader.node, access=access)
+    call, other = Call(CALL.peer, "secret"), Call(CALL.peer, "kept")
+    await gateway.lock(0, other)
+    waiter = gateway.lock(0, call)
+    watch = pb.WatchRequest(create_request={"key": b"x/none"})
+    watcher = Client(gateway.watches.watch, watch, call=call)
+    assert [response.canceled for response in await watcher.rest()] == [False]
+
+    gateway.authenticator.allow(Access(keys, rules))
+
+    await fails(waiter, Failure.INVALID_TOKEN)
+    (ended,) = await watcher.rest()
+    assert ended.cancel_reason.endswith("Unauthenticated desc = etcdserver: invalid auth token")
+    assert len(await gateway.get(b"x/", b"x0", call=other)) == 1
+    assert rig.nodes.replicas[gateway.node].key_watches.count == 0
+    assert (await gateway.cluster.status(call, pb.StatusRequest())).leader == gateway.node
+
+
+@simulated
+async def test_a_separate_gateway_speaks_for_the_links_node_and_lists_only_itself(rig):
+    gateway, request = rig.gateway(rig.follower.node, is_separate=True), pb.MemberListRequest()
+    for node in (rig.follower.node, rig.other.node):
+        call = Call(CALL.peer, authority=b"locks.example:2379")
+        listed = await gateway.cluster.member_list(call, request)
+        (member,) = listed.members
+        assert (listed.header.member_id, member.ID) == (node, node)
+        assert (member.clientURLs, member.peerURLs) == (["http://locks.example:2379"], [])
+        gateway.link.node = rig.other.node
+        gateway.link.abort()
+    for authority in (b"", b"-.-.-.", b"host/path", b"\xff"):
+        call = Call(CALL.peer, authority=authority)
+        await fails(gateway.cluster.member_list(call, request), Failure.NO_AUTHORITY)
+
+
+@pytest.mark.parametrize("is_separate", [False, True])
+@simulated
+async def test_an_unlock_in_doubt_is_repeated_only_if_the_link_cannot_move(rig, is_separate):
+    gateway = rig.gateway(rig.follower.node, is_separate=is_separate)
+    request = pb.UnlockRequest(key=(await gateway.lock(0)).key)
+    await asyncio.sleep(0.1)
+    unlock = asyncio.create_task(gateway.locks.unlock(CALL, request))
+    await rig.kill_leader_before_it_answers()
+    await (fails(unlock, Failure.TIMED_OUT) if is_separate else unlock)
+    assert await gateway.contenders() == []

@@ -4,7 +4,9 @@ import asyncio
 import tracemalloc
 
 from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.link import watch
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
+from raftlock.gateways.etcd.rpc import Call, Peer
 from raftlock.gateways.etcd.services import watches
 from raftlock_wire import codec
 from tests.unit.gateways.etcd_services.rig import (
@@ -14,6 +16,7 @@ from tests.unit.gateways.etcd_services.rig import (
     cancel,
     fails,
     simulated,
+    until,
 )
 
 PROGRESS = pb.WatchRequest(progress_request={})
@@ -164,3 +167,46 @@ async def test_a_watch_outlasts_a_partition_and_a_lost_connection_unless_it_need
     rig.follower.link.abort()
     written.append(await rig.leader.put(b"k"))
     assert revisions(responses + await patient.rest()) == written
+
+
+@simulated
+async def test_one_host_cannot_take_all_watches(rig, monkeypatch):
+    monkeypatch.setattr(watch, "WATCHES_PER_CALLER_MAX", 2)
+    await rig.leader.lock(0)
+    waiter, client = rig.leader.lock(0), await watching(rig.leader, create())
+    await asyncio.sleep(0.1)
+    await fails(rig.leader.lock(0), Failure.TOO_MANY_WATCHES)
+    client.ask(create())
+    assert "too many watches" in (await client.next()).cancel_reason
+
+    other = Client(rig.leader.watches.watch, create(), call=Call(Peer("10.0.0.8", "10.0.0.8:1")))
+    assert not (await other.next()).canceled
+    await cancel(waiter)
+    client.ask(create())
+    assert not (await client.next()).canceled
+
+
+@simulated
+async def test_a_watch_whose_connection_breaks_while_it_opens_is_open_once(rig):
+    link = rig.follower.link
+    client = Client(rig.follower.watches.watch, create(start_revision=2))
+    await until(lambda: link.core.watches)
+    link.abort()
+    assert (await client.next()).created
+    await asyncio.sleep(0.1)
+
+    assert rig.nodes.replicas[link.node].key_watches.count == 1
+    written = await rig.leader.put(b"k")
+    assert revisions(await client.rest()) == [written]
+
+
+@simulated
+async def test_a_separate_gateway_finds_that_the_node_of_an_idle_watch_has_vanished(rig):
+    gateway = rig.gateway(rig.follower.node, is_separate=True)
+    client = await watching(gateway, create())
+    rig.nodes.frozen.add(rig.follower.node)
+    gateway.link.node = rig.other.node
+
+    written = await rig.leader.put(b"k")
+
+    assert revisions([await client.next()]) == [written]

@@ -285,7 +285,6 @@ def test_without_watches_a_write_costs_no_round_and_keeps_no_events(nodes, write
 
 
 def test_watches_are_bounded_and_close_with_their_connection(nodes, monkeypatch):
-    monkeypatch.setattr(limits, "KEY_WATCHES_PER_CONNECTION_MAX", 2)
     monkeypatch.setattr(limits, "KEY_WATCHES_MAX", 3)
     first, second = Gateway(nodes), Gateway(nodes)
 
@@ -293,7 +292,7 @@ def test_watches_are_bounded_and_close_with_their_connection(nodes, monkeypatch)
         answers = gateway.ask_each(WatchKeys, *[(watch, b"a", b"", 0, False) for watch in ids])
         return [answer[3] if answer[1] else "ok" for answer in answers]
 
-    assert open_each(first, 1, 1, 2, 3) == ["ok", "watch", "ok", "key_watches_per_connection"]
+    assert open_each(first, 1, 1, 2) == ["ok", "watch", "ok"]
     assert open_each(second, 1, 2) == ["ok", "key_watches"]
     nodes.disconnect(first.conn)
     assert open_each(second, 2) == ["ok"]
