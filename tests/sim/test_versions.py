@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, Versions
+from raftlock.upgrade.forwarding import LINKS_SINCE
 from tests.verification.checks.probes import watching
 from tests.verification.sim.bounds import small_bounds
 from tests.verification.sim.next_version import NEXT, WITH_NEXT
@@ -24,13 +25,19 @@ OURS = NEXT - 1
 class Upgrade:
     """Three nodes without faults, of which some have the next release's build."""
 
-    def __init__(self, *new: int, before_claims: bool = False, before_keys: bool = False) -> None:
+    def __init__(
+        self,
+        *new: int,
+        before_claims: bool = False,
+        before_keys: bool = False,
+        before_links: bool = False,
+    ) -> None:
         self.world = World(1)
         setup = replace(
             draw("versions", self.world.stream("setup")),
             nodes=3, spares=0, faults=(), next_build=tuple(i in new for i in (1, 2, 3)),
             snapshot_log_size=1 << 24, compact_keep_size=0, before_claims=before_claims, claims_share=0.7,
-            before_keys=before_keys, gateways=before_keys,
+            before_keys=before_keys, etcd=before_keys, before_links=before_links,
         )  # fmt: skip
         self.cluster = SimCluster(self.world, setup)
         self.nodes = self.cluster.nodes
@@ -109,6 +116,19 @@ def test_keys_are_refused_until_the_last_node_supports_them():
 
     assert (before, revision_before) == (([KEYS_SINCE - 1] * 3, True), 1)
     assert model.state.keys.revision > 1
+
+
+def test_keyed_acquires_take_two_steps_until_the_last_node_supports_them():
+    upgrade = Upgrade(1, 2, before_links=True)
+    seen, model = upgrade.world.situations.counts, upgrade.cluster.monitor.models.model
+    upgrade.run(4)
+    before = (upgrade.versions, seen["keyed acquires are refused before the switch"] > 0)
+    outcomes_before = len(model.state.keyed)
+    upgrade.upgrade(3, VERSIONS)
+    upgrade.run(4)
+
+    assert (before, outcomes_before) == (([LINKS_SINCE - 1] * 3, True), 0)
+    assert model.state.keyed
 
 
 def test_node_can_be_downgraded_before_the_version_switch() -> None:

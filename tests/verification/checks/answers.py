@@ -10,9 +10,11 @@ from unittest.mock import ANY
 
 from raftlock_wire.codec import unpack
 from raftlock_wire.limits import OFFER_MS_MAX
+from raftlock_wire.link import Sender
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 from tests.verification.checks.expiry import ExpiryChecks
+from tests.verification.checks.frames import requests_in
 from tests.verification.checks.invariants import Violation
 from tests.verification.checks.key_watches import KeyWatchChecks
 from tests.verification.checks.model import Command, ModelChecks
@@ -37,6 +39,7 @@ ALWAYS_OK = frozenset(
 SHOW_REVISION = frozenset(
     {Op.WRITE_KEYS, Op.READ_KEYS, Op.COMPACT_KEYS, Op.GRANT_LEASE, Op.REVOKE_LEASE, Op.READ_LEASE, Op.LIST_LEASES}
 )  # fmt: skip
+_NEW_COMMANDS = dict.fromkeys((Op.ACQUIRE_KEYED, Op.OPEN_SESSION), "keyed acquires")
 UNDECIDED_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
 
 
@@ -45,6 +48,7 @@ class Attempt:
     """One request, tracked from its arrival at a node."""
 
     request: Request
+    sender: Sender
     arrived_us: int
     acknowledged: int
     """The highest index that a serving leader had applied on arrival.
@@ -71,6 +75,8 @@ class Connection:
     attempts: dict[int, Attempt] = field(default_factory=dict)
     sessions: set[int] = field(default_factory=set)
     greeted: bool = False
+    is_link: bool = False
+    """A link states each request's sender, and may use any session."""
 
 
 class AnswerChecks:
@@ -92,7 +98,8 @@ class AnswerChecks:
         self.quorum = QuorumContact(world)
         self._pages = PageChecks()
         self._connections: dict[int, Connection] = {}
-        self._by_address: dict[str, Connection] = {}
+        self._by_address: dict[str, dict[int, Connection]] = {}
+        """By a sender's address and a request's id. A gateway may repeat a call on another connection."""
         self._acknowledged = self._revision = 0
         self.checked = 0
         """How many answers were compared with the model."""
@@ -101,17 +108,25 @@ class AnswerChecks:
 
     def opened(self, conn_id: int, address: str, principal: str) -> None:
         """Register a connection. Its address must be unique in the run."""
-        self._connections[conn_id] = self._by_address[address] = Connection(address, principal)
+        self._connections[conn_id] = Connection(address, principal)
+        self._by_address[address] = {}
 
     def arrived(self, node: SimNode, conn_id: int, payload: bytes) -> None:
         """Record the requests in a client frame that a node has read."""
         assert node.replica is not None
-        connection, requests = self._connections[conn_id], unpack(payload)
-        self._expiries.arrived(node, connection.principal, requests, connection.sessions)
-        for request in requests if connection.greeted else ():
-            self._pending.arrived(node, conn_id, connection.address, request)
+        connection = self._connections[conn_id]
+        if not connection.greeted:
+            connection.is_link = unpack(payload)[0][0] == Op.LINK
+            return
+        own = Sender(connection.principal, connection.address)
+        requests = requests_in(payload, own, is_link=connection.is_link)
+        self._expiries.arrived(node, requests, None if connection.is_link else connection.sessions)
+        for sender, request in requests:
+            self._pending.arrived(node, conn_id, sender.address, request)
+            self._by_address.setdefault(sender.address, {})[request[1]] = connection
             connection.attempts[request[1]] = Attempt(
                 request=request,
+                sender=sender,
                 arrived_us=self._world.now_us,
                 acknowledged=self._acknowledged,
                 applied_here=node.replica.applied_index,
@@ -121,24 +136,26 @@ class AnswerChecks:
 
     def logged(self, command: Command) -> None:
         """Check that a logged command was sent by its client, was permitted, and was not refused."""
-        connection = self._by_address.get(command.address)
-        if connection is None:
+        if command.address not in self._by_address:
             return
-        attempt = connection.attempts.get(command.request[1])
-        if (
-            attempt is None
-            or attempt.logged is not None
-            or (attempt.request, connection.principal) != (command.request, command.principal)
-        ):
+        request = command.request
+        if (connection := self._by_address[command.address].get(request[1])) is None:
+            raise Violation("logged as asked", f"{command} was not sent")
+        attempt = connection.attempts[request[1]]
+        is_as_sent = (attempt.request, attempt.sender.principal) == (request, command.principal)
+        if attempt.logged is not None or not is_as_sent:
             raise Violation("logged as asked", f"{command} was not sent, or is in the log twice")
         attempt.logged = command.answer
+        if command.keyed_session:
+            self._expiries.kept_alive(command.keyed_session, attempt.arrived_us)
         self._check_attached(connection, attempt)
         if attempt.told is not None and attempt.told[0] != Status.UNKNOWN:
             self._fail("honest refusal", connection, attempt, "but it was logged")
 
     def _check_attached(self, connection: Connection, attempt: Attempt) -> None:
         request = attempt.request
-        if request[0] in NEED_ATTACHED_SESSION and request[2] not in connection.sessions:
+        needs = request[0] in NEED_ATTACHED_SESSION and not connection.is_link
+        if needs and request[2] not in connection.sessions:
             self._fail(
                 "answers follow the model", connection, attempt, "the session is not attached"
             )
@@ -177,7 +194,9 @@ class AnswerChecks:
             happened = event[2] not in self._models.model.state.sessions
         else:
             happened = event in self._models.events
-        if not happened or self._models.session_principals[event[2]] != connection.principal:
+        if not happened or not (
+            connection.is_link or self._models.session_principals[event[2]] == connection.principal
+        ):
             raise Violation(
                 "answers follow the model",
                 f"{connection.address} received {event}, which did not happen to any of its sessions",
@@ -190,7 +209,7 @@ class AnswerChecks:
                 "answers follow the model", f"{connection.address} did not ask for {message}"
             )
         attempt.told = told = message[1:]
-        self._pending.answered(connection.address, message[0])
+        self._pending.answered(attempt.sender.address, message[0])
         code = attempt.request[0]
         if told == (Status.UNKNOWN, False):
             return
@@ -231,7 +250,8 @@ class AnswerChecks:
     def _refusal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
         """Clients send nothing malformed, so BAD_REQUEST is right only for a session that is not attached."""
         if told == (Status.OVERLOADED, False, ANY, "version"):
-            what = "keys" if attempt.request[0] in SHOW_REVISION else "claims"
+            code = attempt.request[0]
+            what = "keys" if code in SHOW_REVISION else _NEW_COMMANDS.get(code, "claims")
             self._world.saw(f"{what} are refused before the switch")
         if told[0] == Status.QUOTA_EXCEEDED:
             self._world.saw("a principal is over its quota")
@@ -240,6 +260,7 @@ class AnswerChecks:
         request = attempt.request
         if (
             request[0] not in NEED_ATTACHED_SESSION
+            or connection.is_link
             or told[2] != "session"
             or (attempt.attached and request[2] in self._models.model.state.sessions)
         ):
@@ -254,7 +275,7 @@ class AnswerChecks:
             states = self._models.states(attempt.applied_here, node.replica.applied_index)
         else:
             states = self._models.states(attempt.acknowledged, self._models.index)
-        fits = self._matcher(connection, request, told)
+        fits = self._matcher(attempt.sender.principal, request, told)
         # No short circuit: each matching state records a possible position of a page's cursor.
         if not any([fits(state) for state in states]):  # noqa: C419
             violated = "stale reads" if stale else "linearizable reads"
@@ -270,9 +291,7 @@ class AnswerChecks:
         elif request[0] == Op.KEEP_ALIVE and told[0] == Status.OK:
             self._expiries.kept_alive(request[2], attempt.arrived_us)
 
-    def _matcher(
-        self, connection: Connection, request: Request, told: Answer
-    ) -> Callable[[State], bool]:
+    def _matcher(self, principal: str, request: Request, told: Answer) -> Callable[[State], bool]:
         """Return a predicate for whether a state would give this answer to the read."""
         age_ms = ANY if request[-1] is True else 0
         match request:
@@ -287,11 +306,11 @@ class AnswerChecks:
             case (Op.KEEP_ALIVE, _, session):
                 return lambda state: state.keep_alive(session) == told
             case (Op.ATTACH, _, session, nonce):
-                return lambda state: state.attach(session, nonce, connection.principal) == told
+                return lambda state: state.attach(session, nonce, principal) == told
             case (Op.SETTINGS, _) if told == (Status.OK, True, ANY):
                 return lambda state: state.settings.items() <= told[2].items()
             case _:
-                return lambda state: _read_of_keys(state, request, connection.principal) == told
+                return lambda state: _read_of_keys(state, request, principal) == told
 
     def _describes(self, request: Request, told: Answer, state: State) -> bool:
         *totals, infos, forcings = state.describe(request[2])
@@ -311,7 +330,7 @@ class AnswerChecks:
         for (resource, token), item in zip(leases, items, strict=True):
             if item in UNDECIDED_ITEMS:
                 continue
-            if item not in self._items(attempt, resource, token, connection.principal):
+            if item not in self._items(attempt, resource, token, attempt.sender.principal):
                 self._fail("linearizable reads", connection, attempt, f"{item} matches no state")
             self._check_confirmed(connection, attempt)
             # Without a TTL, any estimate is possible: the entry that accepts an offer may also
@@ -350,7 +369,9 @@ class AnswerChecks:
             self._fail("answers follow the model", connection, attempt, "expected one result")
         if item in UNDECIDED_ITEMS:
             return
-        tokens = [t for valid, t in self._key_items(attempt, connection.principal) if valid == item]
+        tokens = [
+            t for valid, t in self._key_items(attempt, attempt.sender.principal) if valid == item
+        ]
         if not tokens:
             self._fail("linearizable reads", connection, attempt, f"{item} matches no state")
         self._check_confirmed(connection, attempt)

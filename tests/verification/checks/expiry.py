@@ -8,19 +8,17 @@ from bisect import bisect_left
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Any
 
-from raftlock.replica import peer_messages
 from raftlock.replica.leases.clock import STALL_US
 from raftlock.replica.replica import Replica
-from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
 from tests.verification.checks.claims import Holdings, Key
 from tests.verification.checks.deadlocks import on_certain_cycles
+from tests.verification.checks.frames import Sent, forwarded_in
 from tests.verification.checks.invariants import Violation
 from tests.verification.checks.leases import LATE_US, ROUNDING_US
 from tests.verification.checks.model import Command, ModelChecks
-from tests.verification.model import Request, State, Timer
+from tests.verification.model import State, Timer
 from tests.verification.sim.profiles import RATE_SPREAD
 from tests.verification.sim.world.node import SimNode
 from tests.verification.sim.world.world import World
@@ -101,7 +99,7 @@ class ExpiryChecks:
         self._check_promise((token, rev))
 
     def kept_alive(self, session: int, arrived_us: int) -> None:
-        """Record a keep-alive that was answered OK."""
+        """Record a keep-alive that was answered OK, or a keyed acquire that was applied in its session."""
         self.renewed(-session, 0, arrived_us)
 
     def _check_promise(self, lease: Lease) -> None:
@@ -121,17 +119,11 @@ class ExpiryChecks:
 
         The follower has already checked their sessions.
         """
-        if payload[1] == peer_messages.FORWARD:
-            message: Any = peer_messages.decode(payload)
-            for _, principal, _, frame in message[1]:
-                self.arrived(node, principal, unpack(frame), None)
+        if requests := list(forwarded_in(payload)):
+            self.arrived(node, requests, None)
 
     def arrived(
-        self,
-        node: SimNode,
-        principal: str,
-        requests: Iterable[Request],
-        attached: Container[int] | None,
+        self, node: SimNode, requests: Iterable[Sent], attached: Container[int] | None
     ) -> None:
         """Record requests that a node has read.
 
@@ -143,7 +135,7 @@ class ExpiryChecks:
         # The receipt time is the lease clock's next reading, which is at most STALL_US later.
         receipt_us = leadership.replica.clock.stamp_us + STALL_US
         states = self._models.states(leadership.replica.applied_index, self._models.index)
-        for request in requests:
+        for (principal, _), request in requests:
             if request[0] == Op.RENEW:
                 for resource, token in request[2]:
                     grants = filter(None, [state.held(resource, token) for state in states])
@@ -153,6 +145,9 @@ class ExpiryChecks:
                 for lease in filter(None, [state.keys.leases.get(request[2]) for state in states]):
                     if lease.principal == principal:
                         leadership.renewed_us[lease.token] = receipt_us
+            elif request[0] == Op.ACQUIRE_KEYED:
+                for session in filter(None, [state.session_of(request[2]) for state in states]):
+                    leadership.renewed_us[-session] = receipt_us
             elif request[0] in SESSION_OPS and (attached is None or request[2] in attached):
                 leadership.renewed_us[-request[2]] = receipt_us
 

@@ -39,7 +39,8 @@ SAFETY: dict[str, str] = {
     "promises kept": "a leader never expires a lease or session within the time that it acknowledged (L3, L4)",
     "bounded late": "a healthy leader expires due leases and hands over free locks within 250 ms (guarantee 4)",
     "no orphans": "on a serving leader, each lease and session has a timer or a pending expiry (guarantee 7)",
-    "same key same grant": "one request key is granted at most once (guarantee 6)",
+    "same key same grant": "one request key is granted at most once (guarantee 6), as is an idempotency key while it is remembered (R10)",
+    "abandoned acquires end": "a gateway forgets an abandoned acquire without a key only when it has no grant and no waiter",
     "honest outcome": "a request that was reported as failed never takes effect (R4, guarantee 9)",
     "honest refusal": "an attempt that was refused is never in any log (R4, R7)",
     "counted once": "each refusal and unlogged renewal that the log counts took place, and is counted once",
@@ -49,7 +50,7 @@ SAFETY: dict[str, str] = {
     "same audit": "finished audit segments are identical on every node (decision 15)",
     "apply follows the model": "each command of the log has the answer, the events and the effect that it has in the model",
     "answers follow the model": "a client is sent only the model's answers to its requests, and its sessions' events",
-    "logged as asked": "a client's command is in the log at most once, unchanged, and under its principal (R7, R8)",
+    "logged as asked": "a client's command is in the log at most once, unchanged, and under its principal and address (R7, R8)",
     "linearizable reads": "a read, renewal or keep-alive shows a state between its request and its answer (guarantee 1)",
     "reads are confirmed": "no read, renewal or keep-alive is answered before a leader has heard from a majority after it arrived (L4)",
     "stale reads": "a stale read shows the state of the node that answers it",
@@ -69,7 +70,7 @@ LIVENESS: dict[str, str] = {
     "enough was tried": "a run grants locks and checks answers: one that does neither proves nothing",
     "deadlocks are found": "a healthy leader breaks a cycle of certain edges within bounded time (P6)",
     "watchers catch up": "after the faults stop, every watcher is told all that has happened (P7)",
-    "all drained": "after all clients have finished, no lock, waiter, session or key lease is left (guarantee 7)",
+    "all drained": "after all clients have finished, no lock, waiter, session, keyed outcome or key lease is left (guarantee 7)",
 }
 """Exit code 128."""
 

@@ -5,7 +5,7 @@ Unlike any real participant, these checks can read all clocks at once.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from raftlock.client.core.handles import Handle
 from raftlock.locks import Grant, LockTable
@@ -22,9 +22,6 @@ from tests.verification.sim.profiles import NAMES_MAX
 from tests.verification.sim.world.node import SimNode
 from tests.verification.sim.world.world import World
 
-if TYPE_CHECKING:
-    from tests.verification.sim.world.client import SimClient
-
 ROUNDING_US = 10
 """The tolerance for rounding when clocks of different rates are compared."""
 LATE_US = 250_000
@@ -32,6 +29,22 @@ LATE_US = 250_000
 LOOK_EVERY = 48
 SLOW_WRITE_US = 100_000
 """A log write that takes this long excuses the delay that it caused, even after it completes."""
+
+
+class Holder(Protocol):
+    """A native client, or a caller of gateways."""
+
+    number: int
+
+    @property
+    def handles(self) -> list[Handle]:
+        """Return its locks."""
+
+    def relies_us(self, handle: Handle) -> int:
+        """Return the true time until a handle's deadline."""
+
+    def believes(self, handle: Handle) -> bool:
+        """Return whether it still relies on a handle."""
 
 
 class LeaseChecks:
@@ -47,7 +60,7 @@ class LeaseChecks:
         self._world = world
         self._nodes = nodes
         self._current_leader = current_leader
-        self.handles: list[tuple[SimClient, Handle, Sequence[Claim]]] = []
+        self.handles: list[tuple[Holder, Handle, Sequence[Claim]]] = []
         self._highest: defaultdict[str, dict[Claim, int]] = defaultdict(dict)
         """By resource and claim: the largest token that a client was given."""
         self.forced: set[int] = set()
@@ -69,13 +82,13 @@ class LeaseChecks:
 
     # Clients
 
-    def counts_on(self, client: SimClient) -> None:
+    def counts_on(self, client: Holder) -> None:
         """Check that no client's deadline is later than the current leader's (guarantees 3 and 10).
 
         An early expiry needs another fault at just the wrong moment to become visible. This check
         detects the wrong deadline itself.
         """
-        handles = client.core.handles
+        handles = client.handles
         if not handles:
             return
         leader = self._current_leader()
@@ -90,7 +103,7 @@ class LeaseChecks:
             due_us = timers.get(key)
             if due_us is None:
                 continue
-            believed_us = client.real_us_until(client.core.deadline_us(handle))
+            believed_us = client.relies_us(handle)
             waited_us = leader.real_us_until_lease_clock(due_us)
             self.looked_at += 1
             if believed_us > waited_us + ROUNDING_US:
@@ -100,7 +113,7 @@ class LeaseChecks:
                     f"node {leader.node_id} expires it in {waited_us} us",
                 )
 
-    def holds(self, client: SimClient, handle: Handle, claims: Sequence[Claim]) -> None:
+    def holds(self, client: Holder, handle: Handle, claims: Sequence[Claim]) -> None:
         """Check a newly acquired handle, whose caller has asked for `claims`."""
         if not client.believes(handle):
             raise Violation(

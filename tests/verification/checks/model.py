@@ -25,6 +25,8 @@ class Command(NamedTuple):
     address: str
     request: Request
     answer: Answer
+    keyed_session: int = 0
+    """Of a keyed acquire: the session that its nonce already had."""
 
 
 class ModelChecks:
@@ -55,6 +57,7 @@ class ModelChecks:
                 is_about_keys = isinstance(typed_request, KeyRequest)
                 request = plain(typed_request) if is_about_keys else typed_request.fields()
                 answer = plain(typed_answer)
+                session = request[0] == Op.ACQUIRE_KEYED and model.state.session_of(request[2])
                 expected = model.command(request, principal, address)
                 if request[0] == Op.LOGGED_RENEW:
                     self.renewals[request[2], request[3]].append((self.index, expected))
@@ -65,7 +68,7 @@ class ModelChecks:
                     self.session_principals[expected[2]] = principal
                 if request[0] == Op.ACQUIRE_KEYED and expected[0] == Status.QUEUED:
                     self.session_principals[expected[-1]] = principal
-                commands.append(Command(principal, address, request, expected))
+                commands.append(Command(principal, address, request, expected, session or 0))
         model.end_entry()
         self._compare("events", list(map(plain, applied.events)), model.events)
         self._compare_transitions(applied)

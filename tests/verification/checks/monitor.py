@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from raftlock.client.core.handles import Handle
 from raftlock.locks import Applied, LockTable
@@ -12,11 +11,12 @@ from raftlock_wire.messages import Op
 from raftlock_wire.requests import Claim
 from raftlock_wire.status import Status
 from tests.verification.checks.answers import AnswerChecks
+from tests.verification.checks.callers import CallerChecks
 from tests.verification.checks.expiry import ExpiryChecks
 from tests.verification.checks.history import History
 from tests.verification.checks.key_watches import KeyWatchChecks
 from tests.verification.checks.keys import KeyChecks
-from tests.verification.checks.leases import LeaseChecks
+from tests.verification.checks.leases import Holder, LeaseChecks
 from tests.verification.checks.model import ModelChecks
 from tests.verification.checks.pending import PendingChecks
 from tests.verification.checks.promises import PromiseChecks
@@ -25,9 +25,6 @@ from tests.verification.checks.table import TableChecks
 from tests.verification.checks.watches import WatchChecks
 from tests.verification.sim.world.node import SimNode
 from tests.verification.sim.world.world import World
-
-if TYPE_CHECKING:
-    from tests.verification.sim.world.client import SimClient
 
 WHOLE_EVERY = 4
 """Comparing the whole table with the model is slow. `TableChecks` sees what each command changes."""
@@ -43,6 +40,7 @@ class Monitor:
         self.models = ModelChecks(whole_every=WHOLE_EVERY)
         self.expiries = ExpiryChecks(world, self.models, self.table.holdings)
         self.pending = PendingChecks(world)
+        self.callers = CallerChecks(world, self.models)
         self.keys = KeyChecks(world, self.models)
         self.key_watches = KeyWatchChecks(world, self.models)
         self.answers = AnswerChecks(
@@ -107,16 +105,17 @@ class Monitor:
         self.key_watches.applied(self.models.model.key_changes)
         self.watches.applied(table.applied_index, applied.transitions)
         for _, grant in applied.transitions:
+            self.callers.granted(grant)
             claims = self.table.asked[grant.token].claims.values()
             self.history.claims[grant.token] = [(c.resource, c.weight, c.limit) for c in claims]
 
     # Clients
 
-    def counts_on(self, client: SimClient) -> None:
+    def counts_on(self, client: Holder) -> None:
         """Check a client's deadlines against the leader's."""
         self.leases.counts_on(client)
 
-    def holds(self, client: SimClient, handle: Handle, claims: Sequence[Claim]) -> None:
+    def holds(self, client: Holder, handle: Handle, claims: Sequence[Claim]) -> None:
         """Check a newly acquired handle, whose caller has asked for `claims`."""
         self.granted += 1
         self.leases.holds(client, handle, claims)

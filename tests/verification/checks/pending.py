@@ -2,11 +2,9 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
 
-from raftlock.replica import peer_messages
-from raftlock_wire.codec import unpack
 from raftlock_wire.limits import LEADERLESS_MS
+from tests.verification.checks.frames import forwarded_in
 from tests.verification.checks.invariants import Violation
 from tests.verification.model import Request
 from tests.verification.sim.world.node import SimNode
@@ -58,8 +56,9 @@ class PendingChecks:
         """Check that a non-leader holds a request only for as long as it may wait for an election (R7)."""
         assert node.replica is not None
         for _, payload in peer_frames:
-            if payload[1] == peer_messages.FORWARD:
-                self._forwarded(peer_messages.decode(payload))
+            for sender, request in forwarded_in(payload):
+                if pending := self._pending.get((sender.address, request[1])):
+                    pending.forwarded = True
         if self._world.now_us < self._checked_us.get(node.node_id, 0) + CHECK_EVERY_US:
             return
         self._checked_us[node.node_id] = self._world.now_us
@@ -69,12 +68,6 @@ class PendingChecks:
                 if pending.check_count > CHECKS_MAX:
                     text = f"node {node.node_id} neither answers nor forwards {pending.request} of {address}"
                     raise Violation("all answered", text)
-
-    def _forwarded(self, message: Any) -> None:
-        for _, _, address, frame in message[1]:
-            for request in unpack(frame):
-                if pending := self._pending.get((address, request[1])):
-                    pending.forwarded = True
 
     def check_none_left(self, before_us: int) -> None:
         """Check that every request which arrived before `before_us` was answered."""

@@ -14,6 +14,9 @@ from msgspec import convert
 from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.leases import Leases
 from raftlock.client.core.session import Sessions
+from raftlock.gateways.core.acquire import CallerAcquire
+from raftlock.gateways.core.calls import FairCalls
+from raftlock.gateways.core.link import LinkSession
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.raft import Role, replication, snapshots, transfer
@@ -34,6 +37,7 @@ from raftlock.replica.members import slow_disk
 from raftlock.replica.members.transfers import Transfers
 from raftlock.replica.members.versions import MemberVersions
 from raftlock.storage.wal import Wal
+from raftlock.upgrade.forwarding import Aliases
 from raftlock_wire.answers import LeaseAnswer, LeaseState
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import GrantState
@@ -151,7 +155,7 @@ def _before(stack: ExitStack, owner: Any, name: str, note: Note) -> None:
 
 def _notes(world: World) -> list[tuple[Any, str, Note]]:
     """Return the probes that count rare situations, as (owner, attribute, callback)."""
-    parts = _consensus, _storage, _leaders, _renewal_groups, _clients
+    parts = _consensus, _storage, _leaders, _renewal_groups, _clients, _gateways
     return [note for part in parts for note in part(world)]
 
 
@@ -341,6 +345,24 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         (classify, "overloaded", overloaded),
         (RefusalCounts, "reported", lambda *_: saw("a follower reports what it refused")),
     ]
+
+
+def _gateways(world: World) -> list[tuple[Any, str, Note]]:
+    saw = world.saw
+
+    def place(_: LinkSession, acquire: CallerAcquire, __: int) -> None:
+        if acquire.n:
+            saw("a gateway's acquire moves to another slot")
+
+    def refill(calls: FairCalls, _: int) -> None:
+        if calls._queued:
+            saw("a gateway's call waits for room in its window")
+
+    return [
+        (LinkSession, "place", place),
+        (FairCalls, "refill", refill),
+        (Aliases, "frames", lambda *_: saw("a link's requests are forwarded to a leader without links")),
+    ]  # fmt: skip
 
 
 def _clients(world: World) -> list[tuple[Any, str, Note]]:

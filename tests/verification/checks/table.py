@@ -15,11 +15,12 @@ from raftlock.locks.operations import Handler
 from raftlock.locks.state import State
 from raftlock.locks.state_machine import Group, Spill
 from raftlock.locks.store.encoding import decode
-from raftlock_wire.answers import DeadlockEvent, Held
+from raftlock_wire.answers import DeadlockEvent, Granted, Held
 from raftlock_wire.messages import Transition
 from raftlock_wire.requests import (
     Acquire,
     AcquireClaims,
+    AcquireKeyed,
     AnyAcquire,
     ChangeTtl,
     Refusals,
@@ -117,6 +118,10 @@ class TableChecks:
         known = self._precondition(table, request)
         lengths = {name: len(getattr(context.applied, name)) for name in _CHECKED}
         answer = handler(table, request, context)
+        if type(request) is AcquireKeyed:
+            for situation in table_situations.of_keyed(answer):
+                self._world.saw(situation)
+            request = _with_key(table, request, answer)
         self._check_precondition(request, known, answer)
         added = Applied()
         for name, length in lengths.items():
@@ -175,6 +180,9 @@ class TableChecks:
         if type(request) is ChangeTtl:
             grant = table.lookup(request.resource, request.token)
             return grant.rev if grant is not None else 0
+        if type(request) is AcquireKeyed:
+            session = table.session(table.sessions.by_nonce.get(request.nonce) or 0)
+            return int(bool(session.slots) if session else request.nonce in table.keyed.by_nonce)
         if isinstance(request, ACQUIRES):
             session = table.session(request.session)
             outcome = session.slots.get(request.slot) if session is not None else None
@@ -331,7 +339,17 @@ def all_grants(table: State) -> list[Grant]:
 
 
 def _key(of: Grant | Waiter) -> Key:
+    if isinstance(of, Grant) and not of.session:
+        return 0, 0, of.token
     return of.session, of.slot, of.n
+
+
+def _with_key(table: State, request: AcquireKeyed, answer: Result) -> AcquireClaims:
+    """Return the ordinary acquire that a keyed one was. A grant without a session has its token as `n`."""
+    session = table.sessions.by_nonce.get(request.nonce) or 0
+    n = answer.token if isinstance(answer, Granted) and not session else 1
+    terms = request.claims, request.owner, request.ttl_ms, request.wait_ms, request.metadata
+    return AcquireClaims(request.id, session, 0, n, *terms, ())
 
 
 def _exits_at(table: LockTable, groups: Sequence[Group]) -> bool:

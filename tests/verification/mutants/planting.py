@@ -83,15 +83,18 @@ def edited_source(where: str, edits: tuple[Edit, ...]) -> str:
 
 def _code_of(source: str, function: FunctionType) -> CodeType:
     """Compile a function's source and return its code object, without executing anything."""
-    name = function.__name__
     tree = ast.parse(source)
     definition = tree.body[0]
-    assert isinstance(definition, ast.FunctionDef)
+    assert isinstance(definition, ast.FunctionDef | ast.AsyncFunctionDef)
     definition.decorator_list.clear()
-    module = compile(tree, f"<planted in {function.__module__}>", "exec", dont_inherit=True)
-    for constant in module.co_consts:
-        if isinstance(constant, CodeType) and constant.co_name == name:
-            return constant
+    if "__class__" in function.__code__.co_freevars:
+        # A method that calls `super()` must be compiled in a class.
+        tree.body = [ast.fix_missing_locations(ast.ClassDef(name="Owner", body=[definition]))]
+    scopes = [compile(tree, f"<planted in {function.__module__}>", "exec", dont_inherit=True)]
+    for scope in scopes:
+        if scope.co_name == function.__name__:
+            return scope
+        scopes += [constant for constant in scope.co_consts if isinstance(constant, CodeType)]
     raise DoesNotApply(f"{function.__qualname__} has no code of its own")
 
 

@@ -78,6 +78,11 @@ SMALL: Bounds = {
 }
 # fmt: on
 COPIES = {
+    "raftlock_wire.limits.KEYED_TTL_MS": (
+        "raftlock.locks.commands.keyed",
+        "raftlock.locks.store.keyed",
+    ),
+    "raftlock.gateways.core.acquire.ANSWER_TIMEOUT_US": ("raftlock.gateways.core.keyed",),
     "raftlock.locks.store.claimed.PAGE_TOKENS": ("raftlock.locks.listing",),
     "raftlock.locks.listing.PAGE_STEPS_MAX": ("raftlock.replica.watches.holders",),
 }
@@ -92,16 +97,29 @@ KEYS: Bounds = {
     **_of("raftlock.replica.watches.keys.watcher", SLICE_EVENTS=(1, 3, 1_024)),
     **_of("raftlock.replica.watches.keys.idle", BLOCK_WATCHES=(1, 32)),
 }  # fmt: skip
+GATEWAYS: Bounds = {
+    **_of("raftlock_wire.limits", KEYED_TTL_MS=(3_000,)),
+    **_of("raftlock.locks.store.keyed",
+          PAGE_OPEN_US=(500_000,), PAGE_KEPT_US=(4_500_000,), PAGE_KEYS_MAX=(1, 256)),
+    # It differs from KEYED_TTL_MS, which shows how a key's session was opened.
+    **_of("raftlock.upgrade.acquire", SESSION_TTL_MS=(3_100,)),
+    **_of("raftlock.gateways.core.sessions", SESSION_TTL_MS=(1_000, 4_000)),
+    **_of("raftlock.gateways.core.acquire", ANSWER_TIMEOUT_US=(600_000, 5_000_000)),
+    **_of("raftlock.gateways.core.calls", WINDOW=(2, 1_024, 1_024)),
+}  # fmt: skip
+"""For every run, which would otherwise be over before a key or a gateway's session expires."""
 
 
 @contextmanager
 def small_bounds(rng: random.Random, *, small: bool, busy: bool) -> Iterator[dict[str, int]]:
     """Patch in bounds drawn from the tables above, and yield them by "module.NAME"."""
     bounds = {**(SMALL if small else {}), **(BUSY if busy else {}), **(KEYS if small else {})}
+    bounds |= GATEWAYS
     drawn = {name: rng.choice(choices) for name, choices in bounds.items()}
     # Import all modules before the first patch: one that copies a constant would keep its value.
     for name in drawn:
-        import_module(name.rpartition(".")[0])
+        for module in (name.rpartition(".")[0], *COPIES.get(name, ())):
+            import_module(module)
     with ExitStack() as stack:
         for name, value in drawn.items():
             stack.enter_context(patch(name, value))

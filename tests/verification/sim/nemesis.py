@@ -5,7 +5,7 @@ A fault of kind `x` is implemented by the method `_x`. The schedule is drawn in 
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from raftlock.locks import SETTINGS_SINCE, SIZE_SINCE
 from raftlock_wire.requests import ChangeSetting, Request, SetSettings
@@ -14,8 +14,10 @@ from tests.verification.disks.faulty import FaultyDisk
 from tests.verification.sim.members import MemberChanges
 from tests.verification.sim.profiles import FAULTS_US, Fault
 from tests.verification.sim.quotas import TIGHT, set_quotas
+from tests.verification.sim.world.gateway import SimGateway
 from tests.verification.sim.world.network import NetworkFaults
 from tests.verification.sim.world.node import WALL_START_US, SimNode
+from tests.verification.sim.world.process import SimProcess
 
 if TYPE_CHECKING:
     from tests.verification.sim.world.cluster import SimCluster
@@ -472,9 +474,41 @@ class Nemesis:
     def _client_pauses(self, fault: Fault) -> None:
         clients = self._cluster.clients
         client = clients[int(fault.pick * len(clients))]
-        if not client.paused:
-            client.pause()
-            self._world.after(_scale_us(fault.amount, 50_000, 6_000_000), client.resume)
+        self._freeze(client, _scale_us(fault.amount, 50_000, 6_000_000))
+
+    def _freeze(self, process: SimProcess[Any], time_us: int) -> None:
+        if not process.paused:
+            process.pause()
+            self._world.after(time_us, process.resume)
+
+    # Gateway faults
+
+    def _gateway(self, pick: float) -> SimGateway:
+        """Choose a gateway, among those that have calls in progress if any do."""
+        gateways = self._cluster.gateways
+        busy = [gateway for gateway in gateways if gateway.worker.core.acquires] or gateways
+        return busy[int(pick * len(busy))]
+
+    def _gateway_dies(self, fault: Fault) -> None:
+        self._gateway(fault.pick).die()
+
+    def _gateway_stops(self, fault: Fault) -> None:
+        self._gateway(fault.pick).restart()
+
+    def _gateway_pauses(self, fault: Fault) -> None:
+        self._freeze(self._gateway(fault.pick), _scale_us(fault.amount**2, 20_000, 4_000_000))
+
+    def _gateway_cut(self, fault: Fault) -> None:
+        """Cut a gateway off from the nodes, or let only its requests through. Callers still reach it."""
+        host, network = -self._gateway(fault.pick).number, self._cluster.network
+        network.cut(self._cluster.nodes, [host], both_ways=fault.way < 0.6)
+        mend = partial(self._cluster.mend_links, host)
+        self._world.after(_scale_us(fault.amount, 100_000, 3_000_000), mend)
+
+    def _slow_gateway(self, fault: Fault) -> None:
+        host, slow_us = -self._gateway(fault.pick).number, self._cluster.network.slow_us
+        slow_us[host] = _scale_us(fault.amount, 10_000, 200_000)
+        self._world.after(_scale_us(fault.way, 500_000, 3_000_000), lambda: slow_us.pop(host, None))
 
     # End of the faults
 
@@ -497,6 +531,6 @@ class Nemesis:
                 node.resume()
             elif node.store is not None and not node.up:
                 node.start()
-        for client in cluster.clients:
+        for client in (*cluster.clients, *cluster.gateways):
             if client.paused:
                 client.resume()

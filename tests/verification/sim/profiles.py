@@ -10,8 +10,16 @@ FAULTS_US = 25_000_000
 """Faults occur in the first 25 simulated seconds. After that, the cluster must recover."""
 NAMES_MAX = 3
 """The most names that a simulated client asks for at once."""
-GATEWAYS_SHARE = 0.5
+ETCD_SHARE = 0.5
 """The fraction of seeds in which etcd's clients work beside the native ones."""
+GATEWAY_FAULTS = {
+    "gateway_dies": 3,
+    "gateway_stops": 1,
+    "gateway_pauses": 4,
+    "gateway_cut": 3,
+    "slow_gateway": 2,
+}
+"""Every profile has these beside its own."""
 PREFERENCES_SHARE = 0.25
 """The fraction of seeds in which nodes have a `leader_preference`."""
 RATE_SPREAD = 0.005
@@ -76,10 +84,13 @@ class Setup:
     claims_share: float = 0.0
     """The fraction of acquires that ask for more than one exclusive name."""
     watchers: int = 0
-    gateways: bool = False
+    gateway_rates: tuple[float, ...] = ()
+    etcd: bool = False
     """Whether etcd's clients use the key space."""
     before_keys: bool = False
     """Like `before_claims`, with the last build without the key space."""
+    before_links: bool = False
+    """The same, with release 0.2.0. It overrides the other two."""
     leader_preferences: Mapping[int, str] = field(default_factory=dict)
     """By node ID. Nodes that are not listed are neutral."""
 
@@ -187,12 +198,18 @@ def draw(name: str, rng: random.Random) -> Setup:
             before_claims=rng.random() < 0.4,
         )
     setup = replace(setup, claims_share=rng.choice([0.1, 0.4, 0.7]), watchers=rng.choice([1, 2]))
-    gateways = rng.random() < GATEWAYS_SHARE
-    setup = replace(setup, gateways=gateways, before_keys=gateways and rng.random() < 0.5)
+    etcd = rng.random() < ETCD_SHARE
+    setup = replace(setup, etcd=etcd, before_keys=etcd and rng.random() < 0.5)
     if rng.random() < PREFERENCES_SHARE:
         drawn = {node: rng.choice(LEADER_PREFERENCES) for node in range(1, nodes + spares + 1)}
         setup = replace(setup, leader_preferences=drawn)
-    return setup
+    faults = _schedule(Profile(weights=GATEWAY_FAULTS, gap_us=(300_000, 4_000_000)), rng)
+    return replace(
+        setup,
+        gateway_rates=(rate(), rate(), rate()),
+        before_links=rng.random() < 1 / 3,
+        faults=tuple(sorted((*setup.faults, *faults), key=lambda fault: fault.at_us)),
+    )
 
 
 def _version_faults(nodes: int, rng: random.Random) -> list[Fault]:

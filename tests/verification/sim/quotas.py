@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from raftlock.locks import LockTable
+from raftlock.locks.store import keyed
 from raftlock.replica.access.quotas import QuotaRule, Quotas
 from raftlock.replica.tenants.usage import Usage
 from tests.verification.checks.invariants import Violation
@@ -31,11 +32,13 @@ def _check_usage(node: SimNode, table: LockTable) -> None:
         return
     waiters = list(table.iter_waiters())
     live = [session for session in table.sessions if not session.ended]
+    outcomes = [one for page in table.keyed.pages for one in page.stored.values()]
     expected = (
         Counter([one.principal for one in (*table.grants, *waiters) for _ in one.claims]),
         Counter([waiter.principal for waiter in waiters]),
         Counter([session.principal for session in live])
-        + Counter([lease.principal for lease in table.grants.key_leases.values()]),
+        + Counter([lease.principal for lease in table.grants.key_leases.values()])
+        + Counter([keyed.decode(one).principal for one in outcomes]),
     )
     for counts, wanted in zip((usage.locks, usage.waiters, usage.sessions), expected, strict=True):
         found = {name: count for shard in counts.shards for name, count in shard.items()}

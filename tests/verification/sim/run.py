@@ -127,6 +127,8 @@ def _phases(cluster: SimCluster, nemesis: Nemesis) -> None:
     _end_clients(cluster)
     if not world.run_until(lambda: not _busy(cluster), limit_us=DRAIN_US, step_us=200_000):
         raise Violation("all answered", f"clients {_busy(cluster)} still have requests pending")
+    for gateway in cluster.gateways:
+        gateway.restart()
     if not world.run_until(lambda: not _leftovers(cluster), limit_us=DRAIN_US, step_us=200_000):
         raise Violation("all drained", f"{_leftovers(cluster)} after all clients finished")
     _catch_up(cluster)
@@ -150,6 +152,8 @@ def _end_clients(cluster: SimCluster) -> None:
     term = max(cluster.monitor.raft.leaders)
     if cluster.key_workload is not None:
         cluster.key_workload.stop()
+    for caller in cluster.callers:
+        caller.stopping = True
     for client in cluster.clients:
         if rng.random() < 0.33:
             for handle in client.die_for_good():
@@ -179,7 +183,12 @@ def _expect_end(cluster: SimCluster, handle: Handle, term: int) -> None:
 
 
 def _busy(cluster: SimCluster) -> list[int]:
-    return [client.number for client in cluster.clients if client.core.busy and not client.dead]
+    callers = zip(cluster.callers, cluster.calling, strict=True)
+    return [
+        *(client.number for client in cluster.clients if client.core.busy and not client.dead),
+        *(gateway.number for gateway in cluster.gateways if gateway.worker.core.acquires),
+        *(caller.number for caller, task in callers if not task.done()),
+    ]
 
 
 def _leftovers(cluster: SimCluster) -> str:
@@ -192,10 +201,11 @@ def _leftovers(cluster: SimCluster) -> str:
         table.lock_count,
         table.waiter_count,
         table.session_count,
+        len(table.keyed.by_nonce),
         len(table.grants.key_leases),
     )
     if any(counts) or table.queues.pending_handoff or table.sessions.ending:
-        return f"{counts} locks, waiters, sessions and key leases are left"
+        return f"{counts} locks, waiters, sessions, keyed outcomes and key leases are left"
     return ""
 
 

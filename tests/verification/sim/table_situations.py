@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from raftlock.locks import Result
 from raftlock.locks.commands.acquire import GRANT, TABLE_SIZE, WAITER
 from raftlock.locks.state import State
-from raftlock_wire import answers, requests
+from raftlock_wire import answers, limits, requests
 from raftlock_wire.messages import GrantState
 from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
@@ -39,6 +39,11 @@ def before_command(table: State, request: Request) -> Iterator[str]:
             yield from _end_session(table, request)
         case requests.OpenSession() if request.nonce in table.sessions.by_nonce:
             yield "a session is opened twice with one nonce"
+        case requests.AcquireKeyed() if request.nonce in table.sessions.by_nonce:
+            yield "a keyed acquire finds its session"
+            session = table.session(table.sessions.by_nonce.get(request.nonce) or 0)
+            if session is not None and session.ttl_ms != limits.KEYED_TTL_MS:
+                yield "a key that began in two steps goes on in one"
         case requests.SweepResource() if request.resource in table.queues.pending_handoff:
             yield "a resource has more dead waiters than one command passes over"
         case _ if type(request) in _FOR_THE_AUDIT:
@@ -109,6 +114,14 @@ def _end_session(
             yield "an Expire of a session finds it over"
     elif session.waiting:
         yield "a session ends with waiters"
+
+
+def of_keyed(answer: Result) -> Iterator[str]:
+    """Yield the situations that the answer to a keyed acquire reveals."""
+    if isinstance(answer, answers.KeyedGranted) and answer.repeated:
+        yield "a repeated key gets its recorded grant"
+    elif answer.status == Status.NOT_HELD:
+        yield "a repeated key finds its grant over"
 
 
 def in_answer(request: Request, answer: Result) -> Iterator[str]:

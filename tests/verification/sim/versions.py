@@ -9,6 +9,7 @@ from typing import Protocol
 
 from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, LockTable, Versions
 from raftlock.replica.members.versions import MemberVersions
+from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire.membership import Membership
 from tests.verification.checks.invariants import Violation
 from tests.verification.sim.next_version import NEXT, WITH_NEXT, PassOver
@@ -20,11 +21,11 @@ HELLO_EVERY_US = 50_000
 """The interval at which lost links are re-established."""
 LOST_US_MAX = 5_000
 """Every running member notices a peer's exit within this time."""
-BEFORE_CLAIMS: Versions = {
-    number: rules for number, rules in VERSIONS.items() if number < CLAIMS_SINCE
-}
-"""The versions that the last build without claims supports."""
-BEFORE_KEYS: Versions = {number: rules for number, rules in VERSIONS.items() if number < KEYS_SINCE}
+
+
+def _before(version: int) -> Versions:
+    """Return what the last build without a version supports."""
+    return {number: rules for number, rules in VERSIONS.items() if number < version}
 
 
 class Cluster(Protocol):
@@ -48,11 +49,11 @@ class MixedVersions:
 
     def __init__(self, cluster: Cluster, setup: Setup) -> None:
         self.older, self._newer = VERSIONS, WITH_NEXT
-        if setup.before_claims or setup.before_keys:
-            self.older, self._newer = (
-                BEFORE_CLAIMS if setup.before_claims else BEFORE_KEYS,
-                VERSIONS,
-            )
+        if setup.before_links:
+            self.older, self._newer = _before(LINKS_SINCE), VERSIONS
+        elif setup.before_claims or setup.before_keys:
+            since = CLAIMS_SINCE if setup.before_claims else KEYS_SINCE
+            self.older, self._newer = _before(since), VERSIONS
         self._version = max(self._newer)
         self._cluster = cluster
         self._world = cluster.world
@@ -165,7 +166,7 @@ class MixedVersions:
             self.raised_at = table.applied_index + 1
             self._world.note(f"version {self._version} is in force from {self.raised_at} on")
             self._world.saw("the state machine's version is raised")
-            if self.older is BEFORE_CLAIMS and table.lock_count:
+            if CLAIMS_SINCE not in self.older and table.lock_count:
                 self._world.saw("claims come into force while locks are held")
             members = self._cluster.members().members
             if not all(self._cluster.nodes[m.node_id].up for m in members):

@@ -18,7 +18,6 @@ from tests.verification.checks.history import Op as Done
 from tests.verification.checks.table import TableChecks
 from tests.verification.sim.world.process import Servers, SimProcess
 
-LEADERLESS_US = 600_000
 ASK_US = 2_000_000
 
 
@@ -46,7 +45,6 @@ class SimClient(SimProcess[ClientSession]):
         super().__init__(cluster, number, rate=rate)
         self._monitor = monitor
         self._last_session = (1 << 40, bytes(16))
-        self._leaderless_since_us = 0
         self.stopping = False
         self.wanted: list[Acquire] = []
         self._called_us: dict[Acquire, int] = {}
@@ -65,6 +63,15 @@ class SimClient(SimProcess[ClientSession]):
             self._last_session = (session.session_id, session.nonce)
         return self._last_session
 
+    @property
+    def handles(self) -> list[Handle]:
+        """Return the locks that this client holds."""
+        return self.core.handles
+
+    def relies_us(self, handle: Handle) -> int:
+        """Return the true time until a handle's deadline."""
+        return self.real_us_until(self.core.deadline_us(handle))
+
     def believes(self, handle: Handle) -> bool:
         """Return whether this client still relies on a handle."""
         return (
@@ -79,16 +86,6 @@ class SimClient(SimProcess[ClientSession]):
         super()._received(conn_id, payload)
         if conn_id == self._conn_id:
             self._leave_a_node_without_leader()
-
-    def _leave_a_node_without_leader(self) -> None:
-        """Reconnect if this node has had no leader for a while: it may be partitioned or removed."""
-        if self.core.leader_id:
-            self._leaderless_since_us = 0
-        elif not self._leaderless_since_us:
-            self._leaderless_since_us = self._world.now_us
-        elif self._world.now_us - self._leaderless_since_us > LEADERLESS_US:
-            self._leaderless_since_us = 0
-            self.drop()
 
     def _run(self, step: Callable[..., None], *arguments: Any) -> None:
         super()._run(step, *arguments)
@@ -244,7 +241,7 @@ class SimClient(SimProcess[ClientSession]):
 
     def _lost_handle(self, handle: Handle) -> None:
         self.note(f"loses {handle.resource} {handle.token}: {handle.why_lost}")
-        until_us = self._world.now_us + min(0, self.real_us_until(self.core.deadline_us(handle)))
+        until_us = self._world.now_us + min(0, self.relies_us(handle))
         self._monitor.history.add(
             Done(
                 self.number,

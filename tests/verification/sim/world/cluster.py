@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from itertools import permutations
+from itertools import count, permutations
 from pathlib import Path
 
 from raftlock.locks import VERSIONS, UnknownVersion
@@ -16,7 +16,10 @@ from tests.verification.checks.monitor import Monitor
 from tests.verification.sim.profiles import Setup
 from tests.verification.sim.versions import MixedVersions
 from tests.verification.sim.world.client import SimClient
+from tests.verification.sim.world.gateway import SimGateway
+from tests.verification.sim.world.http_caller import HttpCaller
 from tests.verification.sim.world.key_workload import KeyWorkload
+from tests.verification.sim.world.loop import SimLoop
 from tests.verification.sim.world.network import Network, NetworkFaults
 from tests.verification.sim.world.node import SimNode, Sizes
 from tests.verification.sim.world.process import Caller
@@ -28,6 +31,8 @@ FORWARD_FIRST = 16
 """Peer messages with this code or higher are sent as a stream, and lost only with their link."""
 OLD_CLUSTERS = 0.25
 """The fraction of clusters bootstrapped at a random version. The rest start at the newest."""
+CLIENTS_PER_CALLER = 3
+"""There is one HTTP caller for this many native clients."""
 RESTART_US = 1_500_000
 """The delay before a supervisor restarts a process that exited."""
 
@@ -78,18 +83,30 @@ class SimCluster:
         for node_id in range(1, setup.nodes + 1):
             self.nodes[node_id].start()
         self.clients: list[SimClient] = []
+        workloads = []
         for number, rate in enumerate(setup.client_rates, 1):
             client = SimClient(self, self.monitor, number, rate=rate)
             self.clients.append(client)
-            Workload(world, client, self.clients, self.monitor.models.model, setup).start()
+            workload = Workload(world, client, self.clients, self.monitor.models.model, setup)
+            workloads.append(workload)
+            workload.start()
+        numbers = count(len(self.clients) + 1)
         self.watchers = [
-            SimWatcher(self, self.monitor.watches, len(self.clients) + number)
-            for number in range(1, setup.watchers + 1)
+            SimWatcher(self, self.monitor.watches, next(numbers)) for _ in range(setup.watchers)
         ]
+        self.gateways = [
+            SimGateway(self, next(numbers), rate=rate, stays=place > 0)
+            for place, rate in enumerate(setup.gateway_rates)
+        ]
+        self.callers = [
+            HttpCaller(world, self.gateways, self.monitor, next(numbers), workload.claims)
+            for workload in workloads[::CLIENTS_PER_CALLER]
+        ]
+        loop = SimLoop(lambda: world.now_us, world.after)
+        self.calling = [loop.create_task(caller.run()) for caller in self.callers]
         self.key_workload: KeyWorkload | None = None
-        if setup.gateways:
-            first_number = len(self.clients) + len(self.watchers) + 1
-            self.key_workload = KeyWorkload(self, self.monitor, first_number)
+        if setup.etcd:
+            self.key_workload = KeyWorkload(self, self.monitor, next(numbers))
         if self.mixed is not None:
             self.mixed.start()
 
@@ -403,9 +420,18 @@ class SimCluster:
             delay_us = self.network.delay_us(100, 2_000)
             self._links_lost(self.nodes[peer], self.nodes[node_id], delay_us)
 
+    def mend_links(self, host: int) -> None:
+        """End a gateway's partition. As with TCP, a connection that has lost frames cannot go on."""
+        for conn_id, (client, node_id, _) in list(self._connections.items()):
+            if client.number == -host and not self.network.connected(node_id, host):
+                self._breaks(conn_id)
+        self.network.join(host)
+
     def heal(self) -> None:
         """Remove all partitions."""
         self.world.note("the network heals")
+        for gateway in self.gateways:
+            self.mend_links(-gateway.number)
         self.network.heal()
         pairs = permutations((node.node_id for node in self.nodes.values()), 2)
         self._replace_links({pair: self.network.delay_us(100, 20_000) for pair in pairs})

@@ -1,176 +1,209 @@
-"""A simulated etcd gateway: one connection to a node, shared by scripts that play etcd's clients.
+"""A simulated gateway: the production link and shard client, on a simulated connection, clock and event loop."""
 
-A real gateway stays with its node, and its clients move to another gateway. Here the connection
-moves, which is the same to the nodes. No partition separates it from a node, so it meets stale ones.
-"""
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any
 
-from collections.abc import Callable, Generator
-from itertools import count
-from typing import NamedTuple
-
-from msgspec import convert
-from msgspec.structs import replace
-
-from raftlock.client.core.core import ClientSession
-from raftlock_wire.codec import unpack
-from raftlock_wire.keys import KeysWatched
-from raftlock_wire.messages import Event
+from raftlock.client.core.core import HELLO_ID
+from raftlock.gateways.callers import Caller
+from raftlock.gateways.cluster.budget import Priority
+from raftlock.gateways.cluster.shard import ShardClient
+from raftlock.gateways.core.errors import STOPPING, NotServed, Refused
+from raftlock.gateways.core.link import LinkSession
+from raftlock.upgrade.forwarding import LINKS_SINCE
+from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.own import pack_own
-from raftlock_wire.requests import AckKeyEvents, KeyRequest
-from raftlock_wire.status import Status
-from tests.verification.model import Answer
+from raftlock_wire.requests import OpenLink
 from tests.verification.sim.profiles import FAULTS_US
-from tests.verification.sim.world.process import Servers
+from tests.verification.sim.world.loop import SimLoop
+from tests.verification.sim.world.process import Servers, SimProcess
 
-TIMEOUT_US = 1_200_000
-"""After this long without an answer, the gateway moves to another node."""
+DELAYS_US = {2_000: 85, 300_000: 10, 2_500_000: 5}
+"""The longest delay of a call on its way to a gateway, and the weight of each, while the faults last."""
 MOVE_CHANCE = 0.02
-"""The probability that it moves instead of sending a request, while the faults last."""
-UNKNOWN: Answer = (Status.UNKNOWN, False)
-NOT_SENT: Answer = (Status.NO_QUORUM, False)
-SILENT: Answer = (Status.TIMEOUT, False)
+"""The probability that the link breaks right after a call has arrived."""
+DRAIN_US = 200_000
+CLOSE_US = 20_000
 
 
-class EventOf(NamedTuple):
-    """Waits for the event of a watch. The answer is (OK, event), SILENT, or UNKNOWN if it is lost."""
-
-    watch: int
-    timeout_us: int
+class Disconnected(Exception):
+    """The gateway's process has ended during a call."""
 
 
-type Script[Result] = Generator[KeyRequest | EventOf | int, Answer, Result]
-"""Yields a request, whose id is filled in, a wait for an event, or the microseconds to sleep."""
-type Then = Callable[[Answer], None]
+FAILURES = (Refused, NotServed, Disconnected)
+"""What a caller may be told. Any other exception is a bug."""
 
 
-class SimGateway:
-    """Runs scripts. It repeats no request, and fails those that a lost connection leaves open."""
+class Worker:
+    """One life of a gateway's process. It is the `ShardHost`, in place of the `Router` and its sockets."""
 
-    def __init__(self, cluster: Servers, number: int, principal: str) -> None:
-        self._cluster = cluster
-        self.world = cluster.world
-        self.number = number
-        self.principal = principal
-        self.rng = self.world.stream(f"gateway {number}")
-        self.ids = count(2)
-        """For requests and watches. The hello has 1."""
-        self._node = self._conn_id = 0
-        self._is_greeted = False
-        self._asked: dict[int, Then] = {}
-        self._awaited: dict[int, Then] = {}
-        self._watches: dict[int, KeysWatched | None] = {}
-        """The open watches of this connection, each with its event if nobody has taken it yet."""
-        self.world.after(self.rng.randint(0, 200_000), self._connect)
+    def __init__(self, core: LinkSession, loop: SimLoop, now_us: Callable[[], int]) -> None:
+        self.core = core
+        self.loop = loop
+        self.now_us = now_us
+        self.shard = loop.run(ShardClient, self, 0)
+        self.calls: dict[asyncio.Future[Any], None] = {}
+        """The callers' ends of the calls in progress."""
+        self.with_next_frame: list[Callable[[], object]] = []
+        self._withdrawn: dict[str, Callable[[], None]] = {}
 
-    def note(self, text: str) -> None:
-        """Add a line about this gateway to the trace."""
-        self.world.note(f"g{self.number} {text}")
+    def link(self, _number: int) -> LinkSession:
+        """Return the core, at the present time."""
+        self.core.calls.now_us = self.now_us()
+        return self.core
 
-    # Scripts
+    def admit(self, _number: int, _caller: Caller, _priority: Priority) -> None:
+        """Raise NotServed if the gateway stops."""
+        if self.core.is_stopping:
+            raise NotServed(unknown=False, why=STOPPING)
 
-    def run(self, script: Script[None], answer: Answer | None = None) -> None:
-        """Start a script, or continue it with the answer to its last step."""
+    def explain(self, _number: int, error: NotServed) -> NotServed:
+        """Return the error as it is."""
+        return error
+
+    def when_withdrawn(self, owner: str, then: Callable[[], None]) -> bool:
+        """Call `then` once the core has finished an owner's acquire. Return False if it has none."""
+        if is_unfinished := any(acquire.owner == owner for acquire in self.core.acquires):
+            self._withdrawn[owner] = then
+        return is_unfinished
+
+    def report_withdrawn(self) -> None:
+        """Make the calls of `when_withdrawn` that are due."""
+        if self._withdrawn:
+            unfinished = {acquire.owner for acquire in self.core.acquires}
+            for owner in [owner for owner in self._withdrawn if owner not in unfinished]:
+                self._withdrawn.pop(owner)()
+
+
+class SimGateway(SimProcess[LinkSession]):
+    """Serves calls, pauses, stops and crashes.
+
+    One that `stays` keeps a node without a leader while the faults last, as a node's own gateway does.
+    """
+
+    is_gateway = True
+
+    def __init__(self, cluster: Servers, number: int, *, rate: float, stays: bool) -> None:
+        super().__init__(cluster, number, rate=rate)
+        self.principal = "" if stays else "gateway"
+        self._stays = stays
+        self.worker = self._new_worker()
+
+    def _new_core(self) -> LinkSession:
+        return LinkSession(rng=self.rng, nonces=lambda: self.rng.randbytes(16))
+
+    def _new_worker(self) -> Worker:
+        def iterate(action: Callable[[], None]) -> None:
+            if self.core is core:
+                action()
+                self.flush()
+
+        def after(delay_us: int, action: Callable[[], None]) -> None:
+            run = partial(self._when_running, partial(iterate, action))
+            self._world.after(int(delay_us / self._rate) + 1, run)
+
+        core = self.core
+        return Worker(core, SimLoop(self.now_us, after), self.now_us)
+
+    # Calls
+
+    def call[T](self, handle: Callable[[Worker], Awaitable[T]]) -> asyncio.Future[T]:
+        """Have this gateway run a handler, after some delay. Cancel the future to hang up."""
+        world, rng = self._world, self.rng
+        answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        delays_us = DELAYS_US if world.now_us < FAULTS_US else {2_000: 1}
+        [most_us] = rng.choices(list(delays_us), list(delays_us.values()))
+        arrival_us = world.now_us + rng.randint(50, most_us)
+
+        def arrive() -> None:
+            if answer.cancelled():
+                world.saw("a call arrives after its caller has hung up")
+            if world.now_us < FAULTS_US and rng.random() < MOVE_CHANCE:
+                self.drop_soon(rng.randint(100, 3_000))
+            worker = self.worker
+            worker.calls[answer] = None
+            task = worker.loop.create_task(self._serve(worker, handle, answer))
+            task.add_done_callback(lambda _: worker.calls.pop(answer))
+            answer.add_done_callback(lambda _: answer.cancelled() and self._hang_up(worker, task))
+
+        world.at(arrival_us, arrive)
+        return answer
+
+    async def _serve[T](
+        self, worker: Worker, handle: Callable[[Worker], Awaitable[T]], answer: asyncio.Future[T]
+    ) -> None:
         try:
-            step = next(script) if answer is None else script.send(answer)
-        except StopIteration:
-            return
+            self._reply(answer, answer.set_result, await handle(worker))
+        except FAILURES as error:
+            self._reply(answer, answer.set_exception, error)
 
-        def then(answer: Answer) -> None:
-            self.run(script, answer)
+    def _reply(self, answer: asyncio.Future[Any], settle: Callable[[Any], None], what: Any) -> None:
+        self._world.after(self.rng.randint(50, 1_000), lambda: answer.done() or settle(what))
 
-        if isinstance(step, int):
-            self.world.after(step, lambda: then(()))
-        elif isinstance(step, EventOf):
-            self._await(step, then)
-        else:
-            self._ask(step, then)
-
-    def _ask(self, request: KeyRequest, then: Then) -> None:
-        if self._moves():
-            self.lost(self._conn_id)
-        if not self._is_greeted:
-            self.world.after(50_000, lambda: then(NOT_SENT))
-            return
-        self._send(replace(request, id=(request_id := next(self.ids))), request_id, then)
-
-    def _moves(self) -> bool:
-        if self.world.now_us < FAULTS_US:
-            return self.rng.random() < MOVE_CHANCE
-        # A removed node that still runs refuses everything at once, so nothing would time out.
-        return all(member.node_id != self._node for member in self._cluster.members().members)
-
-    def expect(self) -> int:
-        """Return the id for a new watch. Its event may come together with the answer."""
-        self._watches[watch := next(self.ids)] = None
-        return watch
-
-    def forget(self, watch: int) -> None:
-        """Ignore a watch's event from now on."""
-        self._watches.pop(watch, None)
-
-    def _await(self, wait: EventOf, then: Then) -> None:
-        def time_out() -> None:
-            if self._awaited.get(wait.watch) is then:
-                self._awaited.pop(wait.watch)(SILENT)
-
-        if wait.watch not in self._watches:
-            then(UNKNOWN)
-        elif event := self._watches[wait.watch]:
-            then((Status.OK, event))
-        else:
-            self._awaited[wait.watch] = then
-            self.world.after(wait.timeout_us, time_out)
+    def _hang_up(self, worker: Worker, task: asyncio.Task[None]) -> None:
+        """Cancel a handler soon, or after the frame that may answer it and before it has seen that."""
+        delay_us = self.rng.randint(50, self.rng.choice((2_000, 2_000, 200_000)))
+        if self.rng.random() < 0.3:
+            worker.with_next_frame.append(task.cancel)
+            delay_us += 200_000
+        self._world.after(delay_us, lambda: self._when_running(task.cancel))
 
     # Connection
 
-    def _connect(self) -> None:
-        self._node = self.rng.choice([m.node_id for m in self._cluster.members().members])
-        self._conn_id = self._cluster.open_connection(self, self._node, gateway=True)
-        self._send(ClientSession.hello(f"g{self.number}"), 1, self._greeted)
+    def _choose_node(self, members: Sequence[int]) -> int:
+        """Choose a node whose build accepts links. Until there is one, any will do."""
+        able = [one for one in members if self._cluster.nodes[one].ran_max >= LINKS_SINCE]
+        if able and (self._stays or len(able) < len(members)):
+            return self.rng.choice(able)
+        return super()._choose_node(members)
 
-    def _greeted(self, answer: Answer) -> None:
-        self._is_greeted = answer[0] == Status.OK
-        if not self._is_greeted:
-            self.lost(self._conn_id)
+    def _hello(self) -> object:
+        versions = PROTOCOL_VERSION, PROTOCOL_VERSION
+        return OpenLink(HELLO_ID, *versions, None, None, f"g{self.number}", authenticates=False)
 
-    def _send(self, request: object, request_id: int, then: Then) -> None:
-        conn_id = self._conn_id
-        self._asked[request_id] = then
-        self._cluster.to_node(self, self._node, conn_id, pack_own([request]))
+    def _encode(self, messages: Sequence[Any]) -> bytes:
+        return pack_own(list(zip(*messages, strict=True)))
 
-        def time_out() -> None:
-            if request_id in self._asked:
-                self.lost(conn_id)
+    def _received(self, conn_id: int, payload: bytes) -> None:
+        super()._received(conn_id, payload)
+        actions, self.worker.with_next_frame = self.worker.with_next_frame, []
+        for action in actions:
+            action()
+        if conn_id == self._conn_id and not (self._stays and self._world.now_us < FAULTS_US):
+            self._leave_a_node_without_leader()
 
-        self.world.after(TIMEOUT_US, time_out)
+    def _run(self, step: Callable[..., None], *arguments: Any) -> None:
+        self.worker.loop.run(super()._run, step, *arguments)
+        self.worker.report_withdrawn()
 
-    def lost(self, conn_id: int) -> None:
-        """Give up a connection, and open another soon."""
-        if not conn_id or conn_id != self._conn_id:
-            return
-        self._cluster.close_connection(self._node, conn_id)
-        self._conn_id, self._is_greeted = 0, False
-        waiting = [*self._asked.values(), *self._awaited.values()]
-        self._asked, self._awaited, self._watches = {}, {}, {}
-        self.world.after(self.rng.randint(2_000, 60_000), self._connect)
-        for then in waiting:
-            then(UNKNOWN)
+    # Faults
 
-    def receive(self, conn_id: int, payload: bytes) -> None:
-        """Handle a frame from a connection."""
-        for message in unpack(payload)[1:]:
-            if conn_id != self._conn_id:
-                return
-            if message[0]:
-                self._asked.pop(message[0])(message[1:])
-            elif message[1] == Event.KEYS_WATCHED:
-                self._watched(convert(message, KeysWatched))
+    def die(self) -> None:
+        """Crash, and restart as a new process."""
+        self.note("dies")
+        worker = self.worker
+        if worker.core.acquires:
+            self._world.saw("a gateway dies with acquires in progress")
+        worker.loop.close()
+        for answer in worker.calls:
+            self._reply(answer, answer.set_exception, Disconnected())
+        self._start_anew()
+        self.worker = self._new_worker()
 
-    def _watched(self, event: KeysWatched) -> None:
-        if event.wants_ack:
-            self.world.saw("a gateway must acknowledge events")
-            self._send(AckKeyEvents(request_id := next(self.ids)), request_id, lambda _: None)
-        if event.watch in self._watches:
-            self._watches[event.watch] = event
-            if then := self._awaited.pop(event.watch, None):
-                then((Status.OK, event))
+    def restart(self) -> None:
+        """Stop as after SIGTERM: end the waits, let other calls finish, close the sessions and exit."""
+        core = self.core
+
+        def step(action: Callable[[], None]) -> None:
+            if self.core is core:
+                self._run(action)
+                self.flush()
+
+        self.note("stops")
+        for delay_us, action in (
+            (0, lambda: core.stop(self.now_us())),
+            (DRAIN_US, lambda: core.close(self.now_us())),
+            (DRAIN_US + CLOSE_US, self.die),
+        ):
+            self._world.after(delay_us, partial(self._when_running, partial(step, action)))

@@ -29,7 +29,7 @@ from raftlock_wire.requests import (
 )
 from raftlock_wire.status import Status
 from tests.verification.checks.keys import KeyChecks, Reliance
-from tests.verification.sim.world.gateway import NOT_SENT, SILENT, EventOf, Script, SimGateway
+from tests.verification.sim.world.old_gateway import NOT_SENT, SILENT, EventOf, Script, SimGateway
 
 TTLS_MS = (600, 1_000, 1_500, 2_000, 3_000)
 """In half of the runs, those from 2 s on are renewed through the log."""

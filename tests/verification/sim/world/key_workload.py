@@ -38,8 +38,8 @@ from raftlock_wire.status import Status
 from tests.verification.checks.monitor import Monitor
 from tests.verification.model.key_space import Keys
 from tests.verification.sim.profiles import FAULTS_US
-from tests.verification.sim.world.gateway import SILENT, EventOf, Script, SimGateway
 from tests.verification.sim.world.key_recipes import TTLS_MS, Failed, Session, prefix_of
+from tests.verification.sim.world.old_gateway import SILENT, EventOf, Script, SimGateway
 from tests.verification.sim.world.process import Servers
 
 PRINCIPALS = ("alice", "alice", "bob")

@@ -57,6 +57,10 @@ class Network:
                     if both_ways:
                         self._cut.add((target, source))
 
+    def join(self, host: int) -> None:
+        """Remove the partitions of one host."""
+        self._cut = {pair for pair in self._cut if host not in pair}
+
     def clog(self, source: int, target: int) -> None:
         """Hold back all messages in one direction until `unclog`."""
         self._clogged.setdefault((source, target), [])

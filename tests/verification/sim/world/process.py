@@ -16,6 +16,7 @@ from tests.verification.sim.world.node import SimNode
 from tests.verification.sim.world.world import World
 
 HELLO_TIMEOUT_US = 500_000
+LEADERLESS_US = 600_000
 PRINCIPALS = ("", "alice", "alice", "bob")
 STALL_CHANCE = 0.004
 """The probability that the process is descheduled right after a write to its socket."""
@@ -56,6 +57,8 @@ class Servers(Protocol):
 class SimProcess[Core: ClientSession](ABC):
     """Connects to any member, reconnects, sleeps and restarts. A subclass does the work."""
 
+    is_gateway = False
+
     def __init__(self, cluster: Servers, number: int, *, rate: float) -> None:
         self._cluster = cluster
         self._world = cluster.world
@@ -68,6 +71,7 @@ class SimProcess[Core: ClientSession](ABC):
         self._link = SimLink(self)
         self._conn_id = 0
         self._node = 0
+        self._leaderless_since_us = 0
         self._timer = 0
         self._timer_us = 0
         self.paused = False
@@ -109,9 +113,9 @@ class SimProcess[Core: ClientSession](ABC):
         if self.dead or self._conn_id:
             return
         self._node = self._choose_node([m.node_id for m in self._cluster.members().members])
-        self._conn_id = self._cluster.open_connection(self, self._node)
+        self._conn_id = self._cluster.open_connection(self, self._node, gateway=self.is_gateway)
         conn_id = self._conn_id
-        self.send([ClientSession.hello(f"c{self.number}")])
+        self._cluster.to_node(self, self._node, conn_id, pack_own([self._hello()]))
 
         def check_hello() -> None:
             if self._conn_id == conn_id and not self._greeted:
@@ -119,9 +123,15 @@ class SimProcess[Core: ClientSession](ABC):
 
         self._world.after(HELLO_TIMEOUT_US, check_hello)
 
+    def _hello(self) -> object:
+        return ClientSession.hello(f"c{self.number}")
+
+    def _encode(self, messages: Sequence[Any]) -> bytes:
+        return pack_own(messages)
+
     def send(self, messages: list[tuple[object, ...]]) -> None:
         """Write a frame to the connection."""
-        self._cluster.to_node(self, self._node, self._conn_id, pack_own(messages))
+        self._cluster.to_node(self, self._node, self._conn_id, self._encode(messages))
 
     def drop(self, pause_us: int = 0) -> None:
         """Close the connection, and reconnect after `pause_us` or soon."""
@@ -142,6 +152,16 @@ class SimProcess[Core: ClientSession](ABC):
     def reconnect_perhaps(self) -> None:
         """Randomly reconnect, as some clients do after a partition heals."""
         if not self.paused and self.rng.random() < 0.3:
+            self.drop()
+
+    def _leave_a_node_without_leader(self) -> None:
+        """Reconnect if this node has had no leader for a while: it may be partitioned or removed."""
+        if self.core.leader_id:
+            self._leaderless_since_us = 0
+        elif not self._leaderless_since_us:
+            self._leaderless_since_us = self._world.now_us
+        elif self._world.now_us - self._leaderless_since_us > LEADERLESS_US:
+            self._leaderless_since_us = 0
             self.drop()
 
     def lost(self, conn_id: int) -> None:

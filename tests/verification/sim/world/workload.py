@@ -94,7 +94,7 @@ class Workload:
         """Return whether to use a feature of claims. A cluster without them only refuses, so ask it seldom."""
         return self._model.version >= CLAIMS_SINCE or self._rng.random() < 0.1
 
-    def _claims(self) -> Claims:
+    def claims(self) -> Claims:
         """Draw one exclusive name, one shared name or semaphore, or several names of any kinds."""
         rng = self._rng
         if rng.random() >= self._claims_share or not self._may_claim():
@@ -207,7 +207,7 @@ class Workload:
         is_nested = rng.random() < self._claims_share
         held = self._client.core.handles if is_nested else []
         wanted = Acquire(
-            claims=self._claims(),
+            claims=self.claims(),
             holding=tuple((rng.choice(handle.claims)[0], handle.token) for handle in held),
             min_hold_ms=2_000 if ttl_ms and rng.random() < 0.05 else 0,
             owner=f"c{self._client.number}",
