@@ -211,7 +211,7 @@ class AnswerChecks:
         attempt.told = told = message[1:]
         self._pending.answered(attempt.sender.address, message[0])
         code = attempt.request[0]
-        if told == (Status.UNKNOWN, False):
+        if told == (Status.UNKNOWN, False) or code == Op.NODE_STATUS:
             return
         self.checked += 1
         if code in SHOW_REVISION and told[0] == Status.OK:

@@ -78,6 +78,13 @@ class KeyWatchChecks:
         for situation in self._situations(watch, event, table):
             self._world.saw(situation)
 
+    def relayed(self, key: bytes, range_end: bytes, start: int, event: KeysWatched) -> None:
+        """Check a batch that a gateway passes on, which may come from a later watch on another node."""
+        due = [change.pair for change in self.between(key, range_end, start, event.next_start)]
+        if [plain(one.kv) for one in event.events] != due:
+            text = f"a gateway relays {event} from revision {start}, but the changes are {due}"
+            raise Violation("key watches are exact", text)
+
     def _problems(self, watch: _Watch, event: KeysWatched, table: LockTable) -> Iterator[str]:
         states = self._states(watch.log_index, table)
         if event.end is KeyWatchEnd.COMPACTED:
@@ -102,6 +109,8 @@ class KeyWatchChecks:
     @staticmethod
     def _situations(watch: _Watch, event: KeysWatched, table: LockTable) -> Iterator[str]:
         revisions = [one.kv.mod_revision for one in event.events]
+        if event.wants_ack:
+            yield "a gateway must acknowledge events"
         if event.end is not None:
             yield f"a watch of keys ends as {event.end}"
         elif not revisions:

@@ -17,6 +17,8 @@ class Reliance:
     ttl_ms: int
     until_us: int = 0
     """In true time."""
+    held: tuple[bytes, int] | None = None
+    """The key with which it holds a lock, and that key's create_revision."""
 
 
 class KeyChecks:
@@ -38,7 +40,7 @@ class KeyChecks:
         self.check_leases()
 
     def check_leases(self) -> None:
-        """Check that the newest state has every lease that a client still relies on."""
+        """Check that the newest state has every lease, and every lock's key, that a client still relies on."""
         for lease, reliance in list(self._reliances.items()):
             left_us = reliance.until_us - self._world.now_us
             if left_us <= 0:
@@ -46,11 +48,26 @@ class KeyChecks:
             elif lease not in self._models.model.state.keys.leases:
                 text = f"key lease {lease} is over, but {reliance.client} has {left_us} us left"
                 raise Violation("never early", text)
+            elif reliance.held:
+                self._check_key(reliance, *reliance.held)
 
-    def holds(self, name: bytes, token: int, reliance: Reliance) -> None:
+    def _check_key(self, reliance: Reliance, key: bytes, token: int) -> None:
+        if not token or self.created(key) != token:
+            text = f"{key!r} was deleted, but {reliance.client} holds its lock"
+            raise Violation("never early", text)
+
+    def created(self, key: bytes) -> int:
+        """Return a key's create_revision in the newest state, or 0."""
+        pair = self._models.model.state.keys.pairs.get(key)
+        return pair.create if pair else 0
+
+    def holds(self, name: bytes, token: int, reliance: Reliance, key: bytes = b"") -> None:
         """Check a lock that a recipe has acquired, with the revision that created its key."""
         if reliance.until_us <= self._world.now_us:
             return
+        if key:
+            reliance.held = key, token
+            self._check_key(reliance, key, token)
         other = self._holders.get(name)
         if other is not None and other.until_us > self._world.now_us:
             raise Violation("one holder", f"{other.client} and {reliance.client} hold {name!r}")
@@ -60,5 +77,6 @@ class KeyChecks:
 
     def releases(self, name: bytes, reliance: Reliance) -> None:
         """Record that a client no longer relies on a lock."""
+        reliance.held = None
         if self._holders.get(name) is reliance:
             del self._holders[name]

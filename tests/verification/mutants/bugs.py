@@ -6,6 +6,7 @@ from tests.verification.mutants import (
     client_bugs,
     derived_bugs,
     disk_bugs,
+    gateway_bugs,
     key_bugs,
     keyed_bugs,
     lease_bugs,
@@ -35,6 +36,7 @@ BUGS: dict[str, Mutant] = {
         shard_bugs,
         derived_bugs,
         link_bugs,
+        gateway_bugs,
     )
     for mutant in module.BUGS
 }

@@ -128,6 +128,9 @@ SITUATIONS: tuple[str, ...] = (
     # The key space
     "a Mutex is handed to a waiter",
     "a one-key lock is found taken",
+    "a Lock or Campaign wins after one with its lease was cancelled",
+    "a cancelled Lock or Campaign deletes its key",
+    "a cancelled Lock or Campaign finds its key written again",
     "a key lease expires with a key",
     "a key lease expires with several keys",
     "a key lease is renewed through the log",

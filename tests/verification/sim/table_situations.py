@@ -21,6 +21,8 @@ def before_command(table: State, request: Request) -> Iterator[str]:
             yield from _acquire(table, request)
         case requests.LeaseRequest(resource=""):
             yield from key_situations.on_lease(table, request)
+        case requests.WriteKeys():
+            yield from key_situations.on_write(table, request)
         case requests.LeaseRequest():
             yield from _on_lease(table, request)
         case requests.Cancel():

@@ -95,7 +95,7 @@ class SimCluster:
             SimWatcher(self, self.monitor.watches, next(numbers)) for _ in range(setup.watchers)
         ]
         self.gateways = [
-            SimGateway(self, next(numbers), rate=rate, stays=place > 0)
+            SimGateway(self, next(numbers), rate=rate, is_own=place == 0)
             for place, rate in enumerate(setup.gateway_rates)
         ]
         self.callers = [
@@ -106,7 +106,9 @@ class SimCluster:
         self.calling = [loop.create_task(caller.run()) for caller in self.callers]
         self.key_workload: KeyWorkload | None = None
         if setup.etcd:
-            self.key_workload = KeyWorkload(self, self.monitor, next(numbers))
+            self.key_workload = loop.run(
+                KeyWorkload, world, self.gateways, self.monitor, next(numbers)
+            )
         if self.mixed is not None:
             self.mixed.start()
 

@@ -1,9 +1,9 @@
-"""A simulated gateway: the production link and shard client, on a simulated connection, clock and event loop."""
+"""A simulated gateway: the production link, shard client and etcd services, on a simulated connection, clock and event loop."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from raftlock.client.core.core import HELLO_ID
 from raftlock.gateways.callers import Caller
@@ -11,6 +11,11 @@ from raftlock.gateways.cluster.budget import Priority
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.errors import STOPPING, NotServed, Refused
 from raftlock.gateways.core.link import LinkSession
+from raftlock.gateways.etcd.link.client import Identities, KeyClient
+from raftlock.gateways.etcd.rpc import RpcError
+from raftlock.gateways.etcd.services.contenders import Contenders
+from raftlock.gateways.etcd.services.locks import ElectionService, LockService
+from raftlock.gateways.etcd.services.responses import Headers
 from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.own import pack_own
@@ -19,7 +24,7 @@ from tests.verification.sim.profiles import FAULTS_US
 from tests.verification.sim.world.loop import SimLoop
 from tests.verification.sim.world.process import Servers, SimProcess
 
-DELAYS_US = {2_000: 85, 300_000: 10, 2_500_000: 5}
+DELAYS_US = {2_000: 88, 300_000: 9, 2_500_000: 3}
 """The longest delay of a call on its way to a gateway, and the weight of each, while the faults last."""
 MOVE_CHANCE = 0.02
 """The probability that the link breaks right after a call has arrived."""
@@ -31,18 +36,24 @@ class Disconnected(Exception):
     """The gateway's process has ended during a call."""
 
 
-FAILURES = (Refused, NotServed, Disconnected)
+FAILURES = (Refused, NotServed, RpcError, Disconnected)
 """What a caller may be told. Any other exception is a bug."""
 
 
 class Worker:
     """One life of a gateway's process. It is the `ShardHost`, in place of the `Router` and its sockets."""
 
-    def __init__(self, core: LinkSession, loop: SimLoop, now_us: Callable[[], int]) -> None:
+    def __init__(
+        self, core: LinkSession, loop: SimLoop, now_us: Callable[[], int], is_own: bool
+    ) -> None:
         self.core = core
         self.loop = loop
         self.now_us = now_us
-        self.shard = loop.run(ShardClient, self, 0)
+        self.shard = ShardClient(self, 0)
+        # Every call comes with its caller, so nothing is left to authenticate.
+        self.keys = KeyClient(self.shard, cast("Identities", None), has_own_node=is_own)
+        services = self.keys, Headers(self.keys.view), Contenders(self.keys)
+        self.locks, self.elections = LockService(*services), ElectionService(*services)
         self.calls: dict[asyncio.Future[Any], None] = {}
         """The callers' ends of the calls in progress."""
         self.with_next_frame: list[Callable[[], object]] = []
@@ -79,15 +90,17 @@ class Worker:
 class SimGateway(SimProcess[LinkSession]):
     """Serves calls, pauses, stops and crashes.
 
-    One that `stays` keeps a node without a leader while the faults last, as a node's own gateway does.
+    One that `is_own` stays with the first node that it reaches, and ends with it. A separate one moves.
     """
 
     is_gateway = True
 
-    def __init__(self, cluster: Servers, number: int, *, rate: float, stays: bool) -> None:
+    def __init__(self, cluster: Servers, number: int, *, rate: float, is_own: bool) -> None:
         super().__init__(cluster, number, rate=rate)
-        self.principal = "" if stays else "gateway"
-        self._stays = stays
+        self.principal = "" if is_own else "gateway"
+        self._is_own = is_own
+        self._home: tuple[int, int] | None = None
+        """The own node, and that node's life."""
         self.worker = self._new_worker()
 
     def _new_core(self) -> LinkSession:
@@ -104,7 +117,8 @@ class SimGateway(SimProcess[LinkSession]):
             self._world.after(int(delay_us / self._rate) + 1, run)
 
         core = self.core
-        return Worker(core, SimLoop(self.now_us, after), self.now_us)
+        loop = SimLoop(self.now_us, after)
+        return loop.run(Worker, core, loop, self.now_us, self._is_own)
 
     # Calls
 
@@ -154,9 +168,18 @@ class SimGateway(SimProcess[LinkSession]):
     def _choose_node(self, members: Sequence[int]) -> int:
         """Choose a node whose build accepts links. Until there is one, any will do."""
         able = [one for one in members if self._cluster.nodes[one].ran_max >= LINKS_SINCE]
-        if able and (self._stays or len(able) < len(members)):
+        if self._home is not None:
+            return self._home[0]
+        if able and (self._is_own or len(able) < len(members)):
             return self.rng.choice(able)
         return super()._choose_node(members)
+
+    def _connect(self) -> None:
+        nodes, members = self._cluster.nodes, self._cluster.members().members
+        if self._home in (None, *((one.node_id, nodes[one.node_id].life) for one in members)):
+            super()._connect()
+        else:
+            self.die()
 
     def _hello(self) -> object:
         versions = PROTOCOL_VERSION, PROTOCOL_VERSION
@@ -167,10 +190,12 @@ class SimGateway(SimProcess[LinkSession]):
 
     def _received(self, conn_id: int, payload: bytes) -> None:
         super()._received(conn_id, payload)
+        if self._is_own and self._greeted and self._home is None:
+            self._home = self._node, self._cluster.nodes[self._node].life
         actions, self.worker.with_next_frame = self.worker.with_next_frame, []
         for action in actions:
             action()
-        if conn_id == self._conn_id and not (self._stays and self._world.now_us < FAULTS_US):
+        if conn_id == self._conn_id and not (self._is_own and self._world.now_us < FAULTS_US):
             self._leave_a_node_without_leader()
 
     def _run(self, step: Callable[..., None], *arguments: Any) -> None:
@@ -189,7 +214,7 @@ class SimGateway(SimProcess[LinkSession]):
         for answer in worker.calls:
             self._reply(answer, answer.set_exception, Disconnected())
         self._start_anew()
-        self.worker = self._new_worker()
+        self.worker, self._home = self._new_worker(), None
 
     def restart(self) -> None:
         """Stop as after SIGTERM: end the waits, let other calls finish, close the sessions and exit."""

@@ -1,11 +1,16 @@
-"""The clients of the simulated gateways: lock users, a writer, a reader and watchers.
+"""The work of etcd's clients: lock users, a writer, a reader and watchers.
 
 `checks.answers` and `checks.key_watches` verify what they are sent.
 """
 
+import asyncio
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
+from raftlock.gateways.etcd.link.watch import KeyWatch
+from raftlock.gateways.etcd.rpc import Call
 from raftlock_wire.keys import (
     NO_END,
     Compare,
@@ -13,7 +18,6 @@ from raftlock_wire.keys import (
     CompareTarget,
     Delete,
     KeyOperation,
-    KeysWatched,
     KeyWatchEnd,
     Put,
     Range,
@@ -23,7 +27,6 @@ from raftlock_wire.keys import (
 )
 from raftlock_wire.requests import (
     CompactKeys,
-    FlushKeyWatch,
     GrantLease,
     KeepLease,
     KeyRequest,
@@ -31,16 +34,14 @@ from raftlock_wire.requests import (
     ReadKeys,
     ReadLease,
     RevokeLease,
-    WatchKeys,
     WriteKeys,
 )
-from raftlock_wire.status import Status
 from tests.verification.checks.monitor import Monitor
 from tests.verification.model.key_space import Keys
 from tests.verification.sim.profiles import FAULTS_US
-from tests.verification.sim.world.key_recipes import TTLS_MS, Failed, Session, prefix_of
-from tests.verification.sim.world.old_gateway import SILENT, EventOf, Script, SimGateway
-from tests.verification.sim.world.process import Servers
+from tests.verification.sim.world.etcd_client import TTLS_MS, EtcdClient, Failed, Session, prefix_of
+from tests.verification.sim.world.gateway import SimGateway, Worker
+from tests.verification.sim.world.world import World
 
 PRINCIPALS = ("alice", "alice", "bob")
 MUTEX, ONE_KEY = b"mutex", b"one"
@@ -62,24 +63,27 @@ class Position:
 
 
 class KeyWorkload:
-    """Three gateways, and the scripts that they run."""
+    """Three clients, and what each of them does. Create it in the clients' running loop."""
 
-    def __init__(self, cluster: Servers, monitor: Monitor, first_number: int) -> None:
-        self._world = cluster.world
+    def __init__(
+        self, world: World, gateways: Sequence[SimGateway], monitor: Monitor, first_number: int
+    ) -> None:
+        self._world = world
         self._monitor = monitor
-        self._rng = self._world.stream("keys")
+        self._rng = world.stream("keys")
         self._is_stopping = False
         self._positions: list[Position] = []
         one, two, three = (
-            SimGateway(cluster, number, principal)
+            EtcdClient(world, gateways, number, principal)
             for number, principal in enumerate(PRINCIPALS, first_number)
         )
-        for gateway in (one, two, three):
-            gateway.run(self._lock(gateway))
-        one.run(self._write())
-        three.run(self._read())
-        for gateway in (two, two):
-            gateway.run(self._watch(gateway))
+        works = (
+            *map(self._lock, (one, two, three)),
+            self._repeat(one, self._write, 0.7),
+            self._repeat(three, self._read, 0.4),
+            *map(self._watch, (two, two)),
+        )
+        self._tasks = list(map(asyncio.create_task, works))
 
     def stop(self) -> None:
         """Let the clients finish. The watchers go on."""
@@ -95,34 +99,41 @@ class KeyWorkload:
     def _keys(self) -> Keys:
         return self._monitor.models.model.state.keys
 
-    def _lock(self, gateway: SimGateway) -> Script[None]:
+    async def _lock(self, client: EtcdClient) -> None:
         rng = self._rng
         while not self._is_stopping:
-            yield rng.randint(50_000, 600_000)
-            session = Session(gateway, self._monitor.keys)
+            await asyncio.sleep(rng.uniform(0.05, 0.6))
+            session = Session(client, self._monitor.keys)
+            # One recipe for each lease: a Mutex would adopt a key that a cancelled Lock is about to delete.
+            queue = rng.choice((session.use_mutex, session.use_lock_service, session.use_election))
             with suppress(Failed):
-                yield from session.open()
+                await session.open()
                 while not self._is_stopping and rng.random() < 0.85:
-                    is_mutex = rng.random() < 0.6
-                    yield from session.use_mutex(MUTEX) if is_mutex else session.use_one_key_lock(ONE_KEY)  # fmt: skip
-                    yield rng.randint(1_000, 600_000)
-            yield from session.close()
+                    is_queued = rng.random() < 0.7
+                    await (queue(MUTEX) if is_queued else session.use_one_key_lock(ONE_KEY))
+                    await asyncio.sleep(rng.uniform(0.001, 0.6))
+            await session.close()
+
+    async def _repeat(
+        self, client: EtcdClient, draw: Callable[[], KeyRequest], pause_s_max: float
+    ) -> None:
+        while not self._is_stopping:
+            await asyncio.sleep(self._rng.uniform(0.001, pause_s_max))
+            with suppress(Failed):
+                await client.ask(draw())
 
     # Writes
 
-    def _write(self) -> Script[None]:
+    def _write(self) -> KeyRequest:
         rng = self._rng
-        while not self._is_stopping:
-            yield rng.randint(1_000, 700_000)
-            choice = rng.random()
-            if choice < 0.06:
-                yield CompactKeys(0, self._keys.revision - rng.choice((0, 0, 30, -1_000)))
-            elif choice < 0.1:
-                yield RevokeLease(0, WRITER_LEASE)
-            elif choice < 0.35 and WRITER_LEASE not in self._keys.leases:
-                yield GrantLease(0, WRITER_LEASE, rng.choice(TTLS_MS))
-            else:
-                yield WriteKeys(0, self._change(rng.choice(DATA)) if choice < 0.55 else self._txn())
+        choice = rng.random()
+        if choice < 0.06:
+            return CompactKeys(0, self._keys.revision - rng.choice((0, 0, 30, -1_000)))
+        if choice < 0.1:
+            return RevokeLease(0, WRITER_LEASE)
+        if choice < 0.35 and WRITER_LEASE not in self._keys.leases:
+            return GrantLease(0, WRITER_LEASE, rng.choice(TTLS_MS))
+        return WriteKeys(0, self._change(rng.choice(DATA)) if choice < 0.55 else self._txn())
 
     def _change(self, key: bytes) -> KeyOperation:
         rng = self._rng
@@ -152,47 +163,53 @@ class KeyWorkload:
         order, target = rng.choice(list(SortOrder)), rng.choice(list(SortTarget))
         return Range(*rng.choice(SPANS), rng.choice((0, 0, 2)), 0, order, target)
 
-    def _read(self) -> Script[None]:
-        rng = self._rng
-        while not self._is_stopping:
-            yield rng.randint(1_000, 400_000)
-            requests: tuple[KeyRequest, ...] = (
-                *[ReadKeys(0, self._range(), stale=False)] * 4,
-                *[ReadKeys(0, self._range(), stale=True)] * 2,
-                ReadLease(0, self._any_lease(), with_keys=True),
-                KeepLease(0, self._any_lease()),
-                ListLeases(0),
-            )
-            yield rng.choice(requests)
+    def _read(self) -> KeyRequest:
+        requests: tuple[KeyRequest, ...] = (
+            *[ReadKeys(0, self._range(), stale=False)] * 4,
+            *[ReadKeys(0, self._range(), stale=True)] * 2,
+            ReadLease(0, self._any_lease(), with_keys=True),
+            KeepLease(0, self._any_lease()),
+            ListLeases(0),
+        )
+        return self._rng.choice(requests)
 
     # Watches
 
-    def _watch(self, gateway: SimGateway) -> Script[None]:
+    async def _watch(self, client: EtcdClient) -> None:
         """Follow a range from the past, the present or the future, and sometimes begin anew."""
         rng, position = self._rng, Position(*EVERYTHING, 1)
         self._positions.append(position)
         while True:
             is_early = self._world.now_us < FAULTS_US
-            yield rng.choice((1, 20_000, 300_000, 2_000_000)) if is_early else 50_000
-            if is_early and rng.random() < 0.15:
+            await asyncio.sleep(rng.choice((0.001, 0.02, 0.3, 2.0)) if is_early else 0.05)
+            if is_early and rng.random() < 0.3:
                 position.key, position.range_end = rng.choice(SPANS)
                 position.start = max(0, self._keys.revision + rng.choice((-60, -5, 0, 1, 9, -1 << 60)))  # fmt: skip
-            event = yield from self._next_event(gateway, position)
-            if event is None:
-                yield 100_000
-            else:
-                gateway.note(f"sees {len(event.events)} events up to {event.revision} {event.end}")
-                is_compacted = event.end is KeyWatchEnd.COMPACTED
-                position.start = event.floor if is_compacted else event.next_start
+            with suppress(Failed):
+                await client.call(partial(self._stream, client, position), timeout_s=None)
 
-    def _next_event(self, gateway: SimGateway, position: Position) -> Script[KeysWatched | None]:
-        watch, prev_kv = gateway.expect(), self._rng.random() < 0.5
-        answer = yield WatchKeys(0, watch, position.key, position.range_end, position.start, prev_kv)  # fmt: skip
-        if answer[0] == Status.OK:
-            position.start = position.start or answer[2] + 1
-            while (answer := (yield EventOf(watch, 1_000_000))) is SILENT:
-                # Later, a flush would hide a watch that its change has not woken.
-                if self._world.now_us < FAULTS_US:
-                    yield FlushKeyWatch(0, watch)
-        gateway.forget(watch)
-        return answer[1] if isinstance(answer[1], KeysWatched) else None
+    async def _stream(
+        self, client: EtcdClient, position: Position, worker: Worker, call: Call
+    ) -> None:
+        """Follow a few batches, in the gateway's process. The client has each of them at once."""
+        key, range_end, prev_kv = position.key, position.range_end, self._rng.random() < 0.5
+
+        def flush() -> None:
+            # Later, a flush would hide a watch that its change has not woken.
+            if self._world.now_us < FAULTS_US:
+                watch.flush()
+
+        with KeyWatch(worker.keys, call, key, range_end, position.start, prev_kv=prev_kv) as watch:
+            revision = await watch.open()
+            position.start = position.start or revision + 1
+            watch.rewind(position.start)
+            for _ in range(self._rng.randint(1, 4)):
+                timer = worker.loop.call_later(1.0, flush)
+                event = await watch.next()
+                timer.cancel()
+                client.note(f"sees {len(event.events)} events up to {event.revision} {event.end}")
+                if event.end is KeyWatchEnd.COMPACTED:
+                    position.start = event.floor
+                    return
+                self._monitor.key_watches.relayed(key, range_end, position.start, event)
+                position.start = event.next_start
