@@ -11,6 +11,7 @@ from tests.verification.mutants import (
     client_bugs,
     derived_bugs,
     disk_bugs,
+    gateway_bugs,
     key_bugs,
     lease_bugs,
     member_bugs,
@@ -48,6 +49,7 @@ def test_every_planted_bug_applies_and_has_a_unique_name() -> None:
         key_bugs,
         shard_bugs,
         derived_bugs,
+        gateway_bugs,
     )
     names = [mutant.name for module in modules for mutant in module.BUGS]
 
@@ -167,6 +169,8 @@ def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
         "a false deadlock",
         "a change lost when a watch resumes",
         "a keep-alive that extends no key lease",
+        "a cancelled Lock deletes a key that it did not create",
+        "an abandoned acquire that is not cancelled",
     ],
 )
 @pytest.mark.slow

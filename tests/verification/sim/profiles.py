@@ -10,6 +10,8 @@ FAULTS_US = 25_000_000
 """Faults occur in the first 25 simulated seconds. After that, the cluster must recover."""
 NAMES_MAX = 3
 """The most names that a simulated client asks for at once."""
+HTTP_SHARE = 0.25
+"""The fraction of a profile's clients that call gateways instead of nodes."""
 ETCD_SHARE = 0.5
 """The fraction of seeds in which etcd's clients work beside the native ones."""
 GATEWAY_FAULTS = {
@@ -85,6 +87,7 @@ class Setup:
     """The fraction of acquires that ask for more than one exclusive name."""
     watchers: int = 0
     gateway_rates: tuple[float, ...] = ()
+    http_callers: int = 0
     etcd: bool = False
     """Whether etcd's clients use the key space."""
     before_keys: bool = False
@@ -203,10 +206,13 @@ def draw(name: str, rng: random.Random) -> Setup:
     if rng.random() < PREFERENCES_SHARE:
         drawn = {node: rng.choice(LEADER_PREFERENCES) for node in range(1, nodes + spares + 1)}
         setup = replace(setup, leader_preferences=drawn)
+    http_callers = int(clients * HTTP_SHARE)
     faults = _schedule(Profile(weights=GATEWAY_FAULTS, gap_us=(300_000, 4_000_000)), rng)
     return replace(
         setup,
         gateway_rates=(rate(), rate(), rate()),
+        client_rates=setup.client_rates[http_callers:],
+        http_callers=http_callers,
         before_links=rng.random() < 1 / 3,
         faults=tuple(sorted((*setup.faults, *faults), key=lambda fault: fault.at_us)),
     )

@@ -31,8 +31,6 @@ FORWARD_FIRST = 16
 """Peer messages with this code or higher are sent as a stream, and lost only with their link."""
 OLD_CLUSTERS = 0.25
 """The fraction of clusters bootstrapped at a random version. The rest start at the newest."""
-CLIENTS_PER_CALLER = 3
-"""There is one HTTP caller for this many native clients."""
 RESTART_US = 1_500_000
 """The delay before a supervisor restarts a process that exited."""
 
@@ -100,7 +98,7 @@ class SimCluster:
         ]
         self.callers = [
             HttpCaller(world, self.gateways, self.monitor, next(numbers), workload.claims)
-            for workload in workloads[::CLIENTS_PER_CALLER]
+            for workload in workloads[: setup.http_callers]
         ]
         loop = SimLoop(lambda: world.now_us, world.after)
         self.calling = [loop.create_task(caller.run()) for caller in self.callers]
