@@ -97,7 +97,9 @@ class Gateway(EtcdServices):
         shard, placed = ShardClient(self.link, 0), asyncio.Event()
         placed.set()
         own = None if is_separate else 0
-        router = SimpleNamespace(clients=[shard], home=shard, own=own, placed=placed)
+        router = SimpleNamespace(
+            clients=[shard], home=shard, own=own, placed=placed, is_unformed=False
+        )
         super().__init__(Backend(order, supervisor, router, self.authenticator, pytest.fail))
 
     async def put(self, key, value=b"", call=CALL, **fields):
