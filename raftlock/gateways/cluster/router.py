@@ -136,9 +136,10 @@ class Router:
     def explain(self, number: int, error: NotServed) -> NotServed:
         """Add to an error which shard it concerns, and why that has no link."""
         channel = self._links.channels.get(number)
-        if error.why == STOPPING:
+        is_down = channel is not None and channel.link.wire is None
+        if error.why == STOPPING or (is_down and self.is_stopping):
             error.why = f"{self.title} is being stopped"
-        if channel is not None and channel.link.wire is None:
+        elif channel is not None and is_down:
             error.why = channel.link.why_unreached
             if self.is_unformed:
                 error.why = NOT_FORMED
@@ -167,9 +168,11 @@ class Router:
             await asyncio.sleep(STOP_POLL_S)
 
     async def stop(self) -> None:
-        """Close the sessions and the links, which ends the watches."""
+        """Close the sessions and the links, which ends the watches and fails the unfinished requests."""
         await self._links.release_all(CLOSE_TIMEOUT_S, ())
         await self._links.stop()
+        for core in self._cores().values():
+            core.abandon(STOPPING, self.now_us())
 
 
 async def together[T](calls: Sequence[Awaitable[T]]) -> list[T]:

@@ -10,12 +10,12 @@ from typing import Any, NamedTuple, Protocol
 
 from raftlock.client.core.acquire import Acquire, AcquireClient, AcquireResult, State
 from raftlock.client.core.handles import Claims
-from raftlock.client.core.retry import Call
+from raftlock.client.core.retry import Call, must_retry
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import RaftlockError
 from raftlock.gateways.core import errors
 from raftlock.gateways.core.errors import NotServed, Refused
-from raftlock_wire.answers import Answer, GrantOver, Held, Queued, QuotaExceeded
+from raftlock_wire.answers import Answer, GrantOver, Held, LeaseNotHeld, LeaseState, Queued, QuotaExceeded, Renewed
 from raftlock_wire.link import Sender
 from raftlock_wire.status import Status
 
@@ -146,11 +146,8 @@ class CallerAcquire(Acquire):
 
     def _held(self, answer: Held) -> AcquireResult:
         # A caller that has asked for one exclusive lock is not told its name.
-        return (
-            replace(super()._held(answer), resource="")
-            if self._exclusive
-            else super()._held(answer)
-        )
+        result = super()._held(answer)
+        return replace(result, resource="") if self._exclusive else result
 
     def _decided(self, call: Call, answer: Any) -> bool:
         if isinstance(answer, GrantOver) and answer.status == Status.NOT_HELD:
@@ -166,12 +163,32 @@ class CallerAcquire(Acquire):
             # No node accepted an attempt, so there is nothing to cancel (R4).
             self._finish(failure)
         else:
-            self._tell(NotServed(unknown=True, why=failure.why))
+            failure.unknown = True
+            self._tell(failure)
             self.give_up(now_us)
 
     def _accept_offer(self, token: int, now_us: int) -> None:
         self.limit_us = now_us + ANSWER_TIMEOUT_US
         super()._accept_offer(token, now_us)
+
+    def _offer_renewed(self, token: int, call: Call, answer: Answer, sent_us: int) -> bool:
+        if not isinstance(answer, Renewed):
+            if must_retry(answer):
+                return False
+            # The access rules have changed since the acquire, which must not keep the lock.
+            self._cancel(errors.refusal_of(answer), self._link.now_us)
+        elif isinstance(lease := answer.items[0], LeaseNotHeld):
+            self._finish(errors.renewal_refusal_of(lease))
+        elif lease.status in (Status.ENDING, Status.FORBIDDEN):
+            self._cancel(errors.renewal_refusal_of(lease), self._link.now_us)
+        else:
+            return super()._offer_renewed(token, call, answer, sent_us)
+        return True
+
+    def _offer_accepted(self, token: int, lease: LeaseState, sent_us: int) -> bool:
+        # The holder of a repeated key's grant may have changed its TTL.
+        self.ttl_ms = lease.ttl_ms
+        return super()._offer_accepted(token, lease, sent_us)
 
     def _make_handle(self, token: int, _rev: int, deadline_us: int, _next_renew_us: int) -> None:
         self._tell(Lease(self.resource, token, deadline_us, self.ttl_ms))
@@ -185,6 +202,9 @@ class CallerAcquire(Acquire):
             link.acquires.pop(self, None)
         elif result == _ELSEWHERE and not self._has_waited and link.now_us < self.limit_us:
             # The key is settled and holds nothing, so the caller need not hear of it.
+            if self._session is not None:
+                # The pool learns from a keep-alive that the session has expired.
+                self._session.next_keep_alive_us = link.now_us
             self._state, self._session, self._report = State.NEW, None, None
             self.start(link.now_us)
         else:

@@ -204,7 +204,7 @@ def expect[A: Answer](answer: Answer, kind: type[A]) -> A:
     raise refusal_of(answer)
 
 
-def refusal_of(answer: Answer) -> Refused:
+def refusal_of(answer: Answer) -> Refused | NotServed:
     """Return the error for an answer that refuses a request, or one attempt of it."""
     match answer:
         case answers.QuotaExceeded():
@@ -222,7 +222,7 @@ def refusal_of(answer: Answer) -> Refused:
         case answers.Refused(cause="no_audit"):
             return AuditDisabled(answer.why)
         case answers.Refused():
-            raise NotServed(unknown=False, why=answer.why)
+            return NotServed(unknown=False, why=answer.why)
         case Answer(status=Status.ENDING):
             return ForceReleased(_ENDING)
     return InvalidRequest(f"refused with {Status(answer.status).name}")
@@ -281,12 +281,17 @@ def _not_taken(refusal: Answer | None) -> NotServed:
 
 def early_failure(call: Call, answer: Answer, now_us: int) -> Refused | NotServed | None:
     """Return the error for a call that has had no effect, if this refusal makes it pointless to wait."""
-    if not isinstance(answer, answers.Overloaded) or call.attempts > call.refused_attempts + 1:
+    if not isinstance(answer, answers.Overloaded) or may_have_effect(call, answer):
         return None
     if isinstance(answer, answers.RateLimited):
         return refusal_of(answer)
     is_late = call.until_us is not None and now_us + answer.retry_after_ms * 1_000 >= call.until_us
     return _not_taken(answer) if is_late else None
+
+
+def may_have_effect(call: Call, answer: Answer) -> bool:
+    """Return whether a refusal concerns only the last attempt, while an earlier one may still take effect (R4)."""
+    return not answer.final and call.attempts > call.refused_attempts + 1
 
 
 def not_held(answer: answers.NotHeld) -> NotHeld:

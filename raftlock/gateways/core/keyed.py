@@ -20,7 +20,7 @@ from raftlock.gateways.core.acquire import (
     Outcome,
     Terms,
 )
-from raftlock.gateways.core.errors import NotServed
+from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock_wire.answers import Answer, KeyedGranted, KeyedQueued, SessionAlive
 from raftlock_wire.limits import NONCE_SIZE
 from raftlock_wire.link import Sender
@@ -132,15 +132,16 @@ class KeyedAcquire(CallerAcquire):
             super()._at_limit(call)
 
     def _refused(self, call: Call, answer: Answer) -> bool:
-        refusal = errors.refusal_of(answer)
-        if answer.final or call.attempts == call.refused_attempts + 1:
-            self._finish(refusal)
+        if errors.may_have_effect(call, answer):
+            self._cancel(errors.refusal_of(answer), self._link.now_us)
         else:
-            # Only this attempt was refused. An earlier one may still take effect (R4).
-            self._finish(NotServed(unknown=True, why=refusal.why))
+            self._finish(errors.refusal_of(answer))
         return True
 
     def _cancel(self, report: AcquireResult | RaftlockError, _now_us: int) -> None:
+        """Withdraw nothing. A refusal that depends on the withdrawal therefore becomes an unknown outcome."""
+        if isinstance(report, Refused | NotServed) and not isinstance(report, errors.ForceReleased):
+            report = NotServed(unknown=True, why=report.why)
         self._finish(report)
 
     def _finish(self, result: AcquireResult | RaftlockError) -> None:

@@ -109,7 +109,10 @@ class LinkSession(ClientSession):
                 call.refused_attempts += all(one.status != Status.UNKNOWN for one in answer.items)
                 return False
             if not must_retry(answer):
-                reply(answer, sent_us)
+                if answer.status != Status.OK and errors.may_have_effect(call, answer):
+                    reply(NotServed(unknown=True, why=errors.refusal_of(answer).why), sent_us)
+                else:
+                    reply(answer, sent_us)
             elif not is_patient and (failure := errors.early_failure(call, answer, self.now_us)):
                 reply(failure if isinstance(failure, NotServed) else answer, sent_us)
             else:
@@ -183,6 +186,13 @@ class LinkSession(ClientSession):
         super().cluster_gone(now_us, why)
         for acquire in [one for one in self.acquires if isinstance(one, KeyedAcquire)]:
             acquire.cluster_gone()
+
+    def abandon(self, why: str, now_us: int) -> None:
+        """Fail every request, because no connection will follow. An acquire would otherwise wait for a new session."""
+        self.disconnected(now_us)
+        for acquire in list(self.acquires):
+            acquire.lose_patience(why, now_us)
+        super().abandon(why, now_us)
 
     def tick(self, now_us: int) -> None:
         """Run the timers."""

@@ -84,7 +84,11 @@ class SessionPool:
             kept.close()
 
     def tick(self, now_us: int) -> None:
-        """Send the keep-alives that are due."""
+        """Send the keep-alives that are due. A further session that is idle by then is closed instead."""
+        for kept in self._all[1:]:
+            session = kept.open
+            if session and not session.slots and now_us >= session.next_keep_alive_us:
+                kept.close()
         for kept in self._all:
             kept.tick(now_us)
 
