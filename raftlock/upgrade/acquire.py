@@ -32,16 +32,16 @@ class TwoStepAcquire(KeyedAcquire):
         step, lacks = self._step, isinstance(answer, Overloaded) and answer.reason == "version"
         if step is Op.ACQUIRE_KEYED:
             if lacks:
-                return self._go_to(Op.OPEN_SESSION, call)
+                return self._go_to(Op.OPEN_SESSION, call, answer)
         elif isinstance(answer, SessionOpened):
             self._unfollow()
             self.session.session_id = answer.session
-            return self._go_to(Op.ACQUIRE, call)
+            return self._go_to(Op.ACQUIRE, call, answer)
         elif lacks:
             self._step = Op.ACQUIRE_KEYED
         elif isinstance(answer, SessionExpired):
             # The key has been forgotten, so this is a new acquire.
-            return self._go_to(Op.ACQUIRE_KEYED, call)
+            return self._go_to(Op.ACQUIRE_KEYED, call, answer)
         elif isinstance(answer, Granted):
             # It may repeat an old outcome, and does not say so.
             self._accept_offer(answer.token, self._link.now_us)
@@ -50,8 +50,9 @@ class TwoStepAcquire(KeyedAcquire):
             self._follow(self.session.session_id, answer.count)
         return super()._answered(call, answer, sent_us)
 
-    def _go_to(self, step: Op, call: Call) -> bool:
+    def _go_to(self, step: Op, call: Call, answer: Answer) -> bool:
         self._step = step
-        call.refused_attempts += 1
         self._link.calls.again(call, self._link.now_us)
+        # If the next attempt has to wait, `Calls` counts an OVERLOADED itself.
+        call.refused_attempts += bool(call.request_id) or not isinstance(answer, Overloaded)
         return False

@@ -15,7 +15,16 @@ from raftlock.client.core.timers import Timers
 from raftlock.client.errors import RaftlockError
 from raftlock.gateways.core import errors
 from raftlock.gateways.core.errors import NotServed, Refused
-from raftlock_wire.answers import Answer, GrantOver, Held, LeaseNotHeld, LeaseState, Queued, QuotaExceeded, Renewed
+from raftlock_wire.answers import (
+    Answer,
+    GrantOver,
+    Held,
+    LeaseNotHeld,
+    LeaseState,
+    Queued,
+    QuotaExceeded,
+    Renewed,
+)
 from raftlock_wire.link import Sender
 from raftlock_wire.status import Status
 

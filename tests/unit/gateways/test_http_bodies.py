@@ -1,28 +1,25 @@
 """What HTTP requests may say: each wrong field is named, with what is allowed."""
 
 import json
+from functools import partial
 from typing import Any
 
 import jsonschema
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from raftlock.gateways.cluster.model import (
-    AcquireRequest,
-    Claim,
-    ForceReleaseRequest,
-    Grant,
-    ListRequest,
-)
-from raftlock.gateways.local.acquire import acquire_fields
 
+from raftlock.gateways.core.acquire import Terms
 from raftlock.gateways.http.endpoints.locks import answer
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock.gateways.http.schemas import SCHEMAS
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.messages import ListBy
+from raftlock_wire.messages import ListBy, Op
+from raftlock_wire.requests import ForceRelease, LeaseRequest, List, Release
+
+read_release = partial(bodies.grant, kind=Release)
 
 ACQUIRE: dict[str, Any] = {"resourceId": "order:1", "ttl": 30, "clientId": "me"}
 JSON = st.recursive(
@@ -48,9 +45,9 @@ def test_acquire_body_is_parsed() -> None:
     waiting = bodies.acquire_order({**ACQUIRE, "blocking": True})
 
     assert (plain, full, waiting) == (
-        AcquireRequest((Claim("order:1"),), "me", 30_000, 0, None),
-        AcquireRequest((Claim("order:1"),), "me", 250, 1_500, {"a": "b"}),
-        AcquireRequest((Claim("order:1"),), "me", 30_000, 30_000, None),
+        Terms((("order:1", 1, 1),), "me", 30_000, 0, None),
+        Terms((("order:1", 1, 1),), "me", 250, 1_500, {"a": "b"}),
+        Terms((("order:1", 1, 1),), "me", 30_000, 30_000, None),
     )
 
 
@@ -85,7 +82,7 @@ def test_a_wrong_field_is_named(field: str, value: Any) -> None:
     assert field_refused({**ACQUIRE, field: value}) == field
 
 
-PLAIN = AcquireRequest((Claim("order:1"),), "me", 30_000, 0, None)
+PLAIN = Terms((("order:1", 1, 1),), "me", 30_000, 0, None)
 NULLS = dict.fromkeys(("blocking", "timeout", "metadata", "lockToken", "now", "comment"))
 GRANTED = {"success": True, "lockToken": 7, "lockId": "order:1#7", "ttl": 30.0, "expiresAt": 1, "expiresInMs": 1}  # fmt: skip
 
@@ -98,16 +95,16 @@ GRANTED = {"success": True, "lockToken": 7, "lockId": "order:1#7", "ttl": 30.0, 
         ("Acquire", NULLS, PLAIN),
         ("Acquire", {"blocking": True, "timeout": None}, PLAIN._replace(wait_ms=30_000)),
         ("Acquire", {"metadata": {"a": "b", "c": None}}, PLAIN._replace(metadata={"a": "b"})),
-        ("Grant", {**NULLS, **GRANTED}, Grant("order:1", 7)),
-        ("Ending", {**NULLS, "reason": "why"}, ForceReleaseRequest("order:1", None, "why", False)),
-        ("Ending", {**GRANTED, "reason": "why"}, ForceReleaseRequest("order:1", 7, "why", False)),
+        ("Grant", {**NULLS, **GRANTED}, Release(0, "order:1", 7)),
+        ("Ending", {**NULLS, "reason": "why"}, ForceRelease(0, "order:1", 0, "why", False)),
+        ("Ending", {**GRANTED, "reason": "why"}, ForceRelease(0, "order:1", 7, "why", False)),
     ],
 )
 def test_null_is_absent_and_what_does_not_apply_is_ignored(
     schema: str, more: dict[str, Any], meant: object
 ) -> None:
     """In every body, and the OpenAPI document allows the same."""
-    read = {"Acquire": bodies.acquire_order, "Grant": bodies.grant, "Ending": bodies.ending}[schema]
+    read = {"Acquire": bodies.acquire_order, "Grant": read_release, "Ending": bodies.ending}[schema]
     body = {**ACQUIRE, **more}
 
     assert read(decoding.parse(json.dumps(body).encode())) == meant
@@ -119,14 +116,14 @@ def test_an_answer_may_be_sent_back(schema: str) -> None:
     """Every field that the document lists for a lock is taken in a request."""
     body = {**dict.fromkeys(SCHEMAS[schema]["properties"], 7), "resourceId": "r"}
 
-    assert bodies.grant(body) == Grant("r", 7)
+    assert read_release(body) == Release(0, "r", 7)
 
 
 def test_unused_parameters_of_a_list_may_be_empty() -> None:
     """As a form sends them; `True` is how Python's HTTP clients write a boolean."""
     query = queries.query_of("prefix=&owner=me&cursor=&limit=&stale=True")
 
-    assert queries.page(query) == ListRequest(ListBy.OWNER, "me", "", 100, True)
+    assert queries.page(query) == List(0, ListBy.OWNER, "me", "", 100, True)
 
 
 @pytest.mark.parametrize("field", ["resourceId", "ttl", "clientId"])
@@ -148,8 +145,7 @@ def test_accepted_body_passes_core_validation(extra: dict[str, Any]) -> None:
         order = bodies.acquire_order({**ACQUIRE, **extra})
     except Problem:
         return
-    op, *fields = acquire_fields(1, 1, order)
-    check_request(unpack(pack((int(op), 1, *fields))))
+    check_request(unpack(pack((int(Op.ACQUIRE_CLAIMS), 1, 1, 0, 1, *order, ()))))
 
 
 @pytest.mark.parametrize(
@@ -178,7 +174,7 @@ def test_decoding_raises_only_the_documented_error(value: Any) -> None:
 def test_a_token_is_a_whole_number(token: Any) -> None:
     """A token is an integer of at most 53 bits."""
     with pytest.raises(Problem) as refused:
-        bodies.grant({"resourceId": "r", "lockToken": token})
+        read_release({"resourceId": "r", "lockToken": token})
 
     assert refused.value.extra["field"] == "lockToken"
 
@@ -186,7 +182,7 @@ def test_a_token_is_a_whole_number(token: Any) -> None:
 @pytest.mark.parametrize(
     ("schema", "read"),
     [
-        ("Grant", bodies.grant),
+        ("Grant", read_release),
         ("Renewal", bodies.renewal),
         ("MetadataChange", bodies.metadata_change),
         ("Ending", bodies.ending),
@@ -206,7 +202,10 @@ def test_a_renewal_may_state_a_ttl(ttl: float | None, ttl_ms: int | None) -> Non
     """0 is what a response says of a lock that lasts as long as its session."""
     body = {**GRANTED, "resourceId": "r", "ttl": ttl}
 
-    assert bodies.renewal(decoding.parse(json.dumps(body).encode())) == (Grant("r", 7), ttl_ms)
+    assert bodies.renewal(decoding.parse(json.dumps(body).encode())) == (
+        LeaseRequest(0, "r", 7),
+        ttl_ms,
+    )
     jsonschema.validate(body, SCHEMAS["Renewal"])
 
 
@@ -220,7 +219,7 @@ def test_a_candidates_value_outside_metadata_is_refused() -> None:
 
 def test_a_grant_is_a_resource_and_a_token() -> None:
     """What renew, release and check take."""
-    assert bodies.grant({"resourceId": "r", "lockToken": 5}) == Grant("r", 5)
+    assert read_release({"resourceId": "r", "lockToken": 5}) == Release(0, "r", 5)
 
 
 @pytest.mark.parametrize(
@@ -262,9 +261,9 @@ def test_a_page_of_a_list() -> None:
         queries.page({"prefix": "a", "limit": "5", "cursor": "ab", "stale": "true"}),
         queries.page({"owner": "me"}),
     ] == [
-        ListRequest(ListBy.PREFIX, "", "", 100, False),
-        ListRequest(ListBy.PREFIX, "a", "ab", 5, True),
-        ListRequest(ListBy.OWNER, "me", "", 100, False),
+        List(0, ListBy.PREFIX, "", "", 100, False),
+        List(0, ListBy.PREFIX, "a", "ab", 5, True),
+        List(0, ListBy.OWNER, "me", "", 100, False),
     ]
 
 
@@ -323,8 +322,8 @@ def test_force_release_body_is_parsed() -> None:
     full = bodies.ending({"resourceId": "a", "reason": "why", "lockToken": 7, "now": True})
 
     assert (plain, full) == (
-        ForceReleaseRequest("a", None, "why", False),
-        ForceReleaseRequest("a", 7, "why", True),
+        ForceRelease(0, "a", 0, "why", False),
+        ForceRelease(0, "a", 7, "why", True),
     )
 
 

@@ -4,7 +4,6 @@ import json
 
 import jsonschema
 import pytest
-from raftlock.gateways.cluster.model import Claim
 
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
@@ -41,7 +40,7 @@ def refusal(read, *given):
 def test_claims_are_read_as_the_document_allows(body, claims):
     parsed = decoding.parse(json.dumps(TERMS | body).encode())
 
-    assert bodies.acquire_order(parsed).claims == tuple(Claim(*one) for one in claims)
+    assert bodies.acquire_order(parsed).claims == tuple(claims)
     jsonschema.validate(TERMS | body, SCHEMAS["Acquire"])
 
 

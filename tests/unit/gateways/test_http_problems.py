@@ -1,12 +1,12 @@
-"""How HTTP presents the local client's errors."""
+"""How HTTP presents the cluster's errors."""
 
 import json
 from typing import Any
 
 import pytest
-from raftlock.gateways.cluster.model import Holder
 
 from raftlock.gateways.core import errors
+from raftlock.gateways.core.errors import Holder
 from raftlock.gateways.http.problems import KINDS, URN, problem_of
 
 HOLDER = {"holder": {"clientId": "ann", "lockToken": 7, "acquiredAt": 5}}
@@ -66,14 +66,13 @@ def test_each_error_has_its_problem(
     [
         (errors.GrantLost("why", 0), "not-held"),
         (errors.KeyReused("why"), "key-reused"),
-        (errors.KeySessionExpired(unknown=True, why="why"), "unknown"),
         (errors.WaitUnconfirmed(unknown=True, why="why"), "unknown"),
     ],
 )
 def test_errors_about_the_key_name_the_header(
     error: errors.Refused | errors.NotServed, kind: str
 ) -> None:
-    """The local client does not know what HTTP calls an idempotency key."""
+    """The gateway's core does not know what HTTP calls an idempotency key."""
     problem = problem_of(error)
 
     assert (problem.kind, "Idempotency-Key" in problem.detail) == (kind, True)

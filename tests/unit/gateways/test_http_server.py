@@ -3,11 +3,10 @@
 import asyncio
 import json
 import logging
+import socket
 import string
-import time
 from collections.abc import AsyncIterator
-from types import SimpleNamespace
-from typing import Any
+from typing import Any, Self
 from urllib.parse import quote
 
 import pytest
@@ -15,58 +14,48 @@ import pytest_asyncio
 
 from raftlock.gateways.http.server import HttpServer
 from raftlock.gateways.net import guard
-from raftlock.server.config.load import ServerConfig, config_from
-from raftlock.server.log_throttle import LogThrottle
-from raftlock.server.meter import Meter
-from raftlock.server.node import Node
-from raftlock.server.runtime.rlimit import Descriptors
-from raftlock_wire.codec import unpack
+from raftlock.gateways.order import HEALTH, READINESS, Readiness
+from raftlock.server.net.listening import serve_on
 from raftlock_wire.messages import Op
-from tests.e2e.conftest import free_ports
+from tests.unit.gateways.rig import GRANTED, Gateway, ScriptedNode, described
 
 ACQUIRE = json.dumps({"resourceId": "r", "ttl": 1, "clientId": "c"})
 
 
-class BrokenNode:
-    """A node whose core raises what nobody expects."""
-
-    connection_count = 0
-    runner = None
-    shipping = None
-    gateway = None
-    cluster_id = "c"
-    stopping = draining = False
-    # The real node's side of the HTTP port, on this stand-in's attributes.
-    samples, warn = Node.samples, Node.warn
-    count_http_refusal, listen_http = Node.count_http_refusal, Node.listen_http
-
-    def __init__(self, config: ServerConfig) -> None:
-        self.config = self._config = config
-        self.log_throttle = LogThrottle()
-        self.descriptors = Descriptors(files=1_024, tls=False)
-        self.certificates = SimpleNamespace(for_clients=lambda: None, expiries_s={})
-        self.reloader = SimpleNamespace(failed={})
-        self.tokens = SimpleNamespace(samples=dict)
-        self.replica = None
-        self.meter = Meter()
-
-    def attach(self, port: Any) -> str:
-        """Let nobody in."""
-        raise LookupError("a bug")
-
-
 class Server:
-    """A server, and a client of a few lines."""
+    """A worker's HTTP port in front of a scripted node, and a client of a few lines."""
 
-    def __init__(self, kind: type[BrokenNode] = BrokenNode, **settings: str) -> None:
-        (self._port,) = free_ports(1)
-        own = {"node_id": 1, "data_dir": "unused", "http_address": f"127.0.0.1:{self._port}"}
-        self.node = kind(config_from({**own, **settings}))
-        self.http = HttpServer(self.node)  # type: ignore[arg-type]
+    def __init__(self, *, connections_max: int = 64, **settings: Any) -> None:
+        self.node = ScriptedNode(describe=[described()])
+        self.gateway = Gateway(self.node)
+        self.reports = {HEALTH: True, READINESS: Readiness("it has no cluster yet", 0)}
+        self.http = HttpServer(
+            self.gateway.backend(self._report, **settings), connections_max, dict
+        )
+
+    async def _report(self, kind: str, _shape: type) -> Any:
+        return self.reports.get(kind)
+
+    async def __aenter__(self) -> Self:
+        bound = socket.create_server(("127.0.0.1", 0))
+        self.port = bound.getsockname()[1]
+        self._listener = await serve_on(
+            [bound], self.http.incoming, tls=lambda: None, refused=print
+        )
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._listener.close()
+        await self.http.stop()
+        await self.gateway.at_rest()
+
+    def refused(self, reason: str) -> Any:
+        """Return how many connections were refused for a reason."""
+        return self.http.samples()["raftlock_http_connections_refused_total"][reason,]
 
     async def send(self, data: str) -> tuple[int, dict[str, str], Any]:
         """Send bytes on a connection of their own. Return status, headers and JSON."""
-        reader, writer = await asyncio.open_connection("127.0.0.1", self._port)
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
         writer.write(data.encode())
         async with asyncio.timeout(20):
             head = (await reader.readuntil(b"\r\n\r\n")).decode().splitlines()
@@ -89,11 +78,8 @@ class Server:
 
 @pytest_asyncio.fixture
 async def server() -> AsyncIterator[Server]:
-    """A server of a broken node."""
-    found = Server()
-    await found.http.start()
-    yield found
-    await found.http.stop()
+    async with Server() as found:
+        yield found
 
 
 @pytest.mark.parametrize(
@@ -122,6 +108,8 @@ async def test_a_bug_is_a_problem_with_the_requests_id(
     server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
     """500 `internal`, of unknown outcome; the log has one event with the traceback and the same id."""
+    server.gateway.router.clients.clear()
+
     with caplog.at_level(logging.ERROR):
         status, headers, problem = await server.ask(
             "POST", "/api/v1/locks/acquire", ACQUIRE, x_request_id="order-7"
@@ -137,9 +125,9 @@ async def test_a_bug_is_a_problem_with_the_requests_id(
     assert record.fields["request_id"] == "order-7"  # type: ignore[attr-defined]
     assert record.exc_info is not None
     assert isinstance(record.exc_info[1], LookupError)
-    scraped = (await server.ask("GET", "/metrics"))[2]
-    counted = 'raftlock_http_requests_total{code="500",route="/api/v1/locks/acquire"} 1.0'
-    assert counted in scraped.splitlines()
+    assert server.http.samples()["raftlock_http_requests_total"] == {
+        ("/api/v1/locks/acquire", "500"): 1
+    }
 
 
 @pytest.mark.parametrize(
@@ -174,10 +162,8 @@ async def test_refusal_is_a_problem_response(
 
 async def test_metrics_that_are_off_are_not_found() -> None:
     """`metrics = "off"`: the path is a 404 that says why."""
-    off = Server(metrics="off")
-    await off.http.start()
-    status, _, problem = await off.ask("GET", "/metrics")
-    await off.http.stop()
+    async with Server(metrics=False) as off:
+        status, _, problem = await off.ask("GET", "/metrics")
 
     assert (status, "disabled" in problem["detail"]) == (404, True)
 
@@ -195,7 +181,7 @@ async def test_non_http_bytes_get_a_problem_response(server: Server, data: str) 
     )  # fmt: skip
     assert (problem["type"], problem["outcome"]) == ("urn:raftlock:problem:bad-request", "refused")
     assert problem["requestId"] == headers["x-request-id"]
-    assert server.node.meter.http_refused["bad_http"] == 1
+    assert server.refused("bad_http") == 1
 
 
 @pytest.mark.parametrize("encoding", ["gzip", "br", "deflate", "rot13"])
@@ -209,7 +195,7 @@ async def test_an_encoded_body_is_refused_unread(server: Server, encoding: str) 
 
 
 async def test_a_page_in_a_browser_changes_no_lock(server: Server) -> None:
-    """Its `ClientConnection` gives it away, also where its host name leads to this very node."""
+    """Its Origin gives it away, also where its host name leads to this very node."""
     status, _, problem = await server.ask(
         "POST", "/api/v1/locks/acquire", ACQUIRE, origin="http://x"
     )
@@ -218,138 +204,59 @@ async def test_a_page_in_a_browser_changes_no_lock(server: Server) -> None:
 
 
 @pytest.mark.parametrize("path", ["/statusz", "/api/v1/locks", "/api/v1/locks/r", "/api/v1/audit"])
-async def test_dns_rebinding_request_is_refused(
-    server: Server, caplog: pytest.LogCaptureFixture, path: str
-) -> None:
+async def test_dns_rebinding_request_is_refused(server: Server, path: str) -> None:
     """Its Host gives it away, and a made-up key does not help it. The refusal is logged."""
     status, _, problem = await server.ask(
         "GET", path, host="evil.example.com:7421", authorization="Bearer x"
     )
 
     assert (status, problem["field"]) == (403, "Host")
-    assert [vars(record)["fields"]["reason"] for record in caplog.records] == ["host"]
+    assert [warning["reason"] for warning in server.gateway.warnings] == ["host"]
 
 
-class Listening(BrokenNode):
-    """A node that keeps what a lane says, and ends the conversation then."""
+async def test_health_checks_fail_while_the_supervisor_does_not_respond(server: Server) -> None:
+    server.reports[READINESS] = Readiness("", 2)
+    ready = await server.ask("GET", "/readyz")
+    server.reports.clear()
 
-    def __init__(self, config: ServerConfig) -> None:
-        super().__init__(config)
-        self.heard: list[Any] = []
+    silent = [(await server.ask("GET", path))[0] for path in ("/healthz", "/readyz")]
 
-    def attach(self, port: Any) -> str:
-        """Let everybody in."""
-        port.tag = 1
-        return ""
-
-    def client_frame(self, port: Any, payload: bytes) -> None:
-        """Keep a frame."""
-        self.heard += unpack(payload)
-        if len(self.heard) > 1:
-            port.close()
-
-    def client_disconnected(self, port: Any) -> None:
-        """Forget it."""
+    assert (ready[2], silent) == ({"status": "ready", "leader": 2}, [503, 503])
 
 
-@pytest.mark.parametrize(("stopping", "status"), [(False, 200), (True, 503)])
-async def test_a_node_that_is_being_stopped_is_not_ready(
-    server: Server, stopping: bool, status: int
-) -> None:
-    """It hands over for up to a second, in which it takes no request: a balancer must know."""
-    replica = SimpleNamespace(
-        ready=True,
-        serving=True,
-        placement=None,
-        is_unconfirmed=False,
-        raft=SimpleNamespace(leader_id=1),
-        table=SimpleNamespace(refuses_ms=0),
-    )
-    vars(server.node).update(replica=replica, draining=stopping, gateway_is_down=False)
+async def test_the_bearer_token_is_the_callers_credential(server: Server) -> None:
+    """The nonce of an idempotency key depends on it."""
+    server.node.scripts["acquire_keyed"] = [GRANTED]
+    for headers in ({"authorization": "Bearer x"}, {"authorization": "bEARER x"}, {}):
+        await server.ask("POST", "/api/v1/locks/acquire", ACQUIRE, idempotency_key="k", **headers)
 
-    answered, _, said = await server.ask("GET", "/readyz")
-
-    assert answered == status
-    assert said.get("detail") == ("this node is being stopped" if stopping else None)
-
-
-async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Server) -> None:
-    """Who restarts node after node goes by this. It stays ready if it falls behind later: it passes requests on."""
-    applier = SimpleNamespace()
-    raft = SimpleNamespace(leader_id=1)
-    replica = SimpleNamespace(
-        placement=None,
-        is_unconfirmed=False,
-        ready=True,
-        serving=False,
-        raft=raft,
-        applier=applier,
-        table=SimpleNamespace(refuses_ms=0),
-    )
-    vars(server.node).update(replica=replica, stopping=False, gateway_is_down=False)
-    now_us, hour_us = time.monotonic_ns() // 1_000, 3_600_000_000
-    answers = []
-
-    # Ahead of the clock, so that it is fresh however long the request takes.
-    for applier.fresh_us in (now_us - hour_us, now_us + hour_us, now_us - hour_us):
-        status, _, said = await server.ask("GET", "/readyz")
-        answers.append((status, said.get("detail")))
-
-    assert answers == [
-        (503, "this node is still catching up after starting"),
-        (200, None),
-        (200, None),
-    ]
-
-
-async def test_bearer_credentials_are_handed_on() -> None:
-    """The token of Authorization is the credentials of the hello, as a client's own; without one there are none."""
-    server = Server(kind=Listening)
-    await server.http.start()
-    heard = []
-    for headers in ({"authorization": "Bearer s3cret"}, {"authorization": "bEARER x"}, {}):
-        server.node.heard.clear()  # type: ignore[attr-defined]
-        await server.ask("GET", "/api/v1/locks/r", **headers)
-        heard.append(server.node.heard[0])  # type: ignore[attr-defined]
-    await server.http.stop()
-
-    assert heard == [
-        (int(Op.HELLO), 1, 1, 1, None, token, "http") for token in ("s3cret", "x", None)
-    ]
+    one, same, anonymous = (fields[0] for fields in server.node.fields(Op.ACQUIRE_KEYED))
+    assert one == same != anonymous
 
 
 @pytest.mark.parametrize("path", ["/api/v1/locks/a%2Fb/c", "/api/v1/loc%6Bs/a/b%2fc"])
-async def test_the_resource_is_what_follows_the_path(path: str) -> None:
+async def test_the_resource_is_what_follows_the_path(server: Server, path: str) -> None:
     """However a caller encodes the path before it: else a lock that is held would be called free."""
-    server = Server(kind=Listening)
-    await server.http.start()
     await server.ask("GET", path)
-    await server.http.stop()
 
-    assert server.node.heard[1][2] == "a/b/c"  # type: ignore[attr-defined]
+    assert server.node.fields(Op.DESCRIBE)[0][0] == "a/b/c"
 
 
-async def test_every_name_works_in_a_path() -> None:
+async def test_every_name_works_in_a_path(server: Server) -> None:
     """Punctuation alone, all of ASCII in one name, the operations' names, and what URLs give a meaning to."""
     names = [*string.punctuation, *string.whitespace, "a\n", "".join(map(chr, range(128)))]
     names += ["acquire", "force-release", "..", "../x", "a/./b", "//", "%2F", "\u2028", "😀" * 128]
-    server = Server(kind=Listening)
-    await server.http.start()
-    asked = []
     for name in names:
-        server.node.heard.clear()  # type: ignore[attr-defined]
         await server.ask("GET", "/api/v1/locks/" + quote(name, safe=""))
-        asked += [request[2] for request in server.node.heard[1:]]  # type: ignore[attr-defined]
-    await server.http.stop()
 
-    assert asked == names
+    assert [fields[0] for fields in server.node.fields(Op.DESCRIBE)] == names
 
 
 async def test_body_sent_after_the_response_is_not_a_new_request(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many clients send it by itself. The connection was cut off for a request that began and never became whole."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", server._port)
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
     writer.write(b"POST /nowhere HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n")
     async with asyncio.timeout(20):
         await reader.readuntil(b"}\n")
@@ -363,11 +270,11 @@ async def test_body_sent_after_the_response_is_not_a_new_request(
     writer.close()
 
     assert answer.startswith(b"HTTP/1.1 200 ")
-    assert server.node.meter.http_refused["slow"] == 0
+    assert server.refused("slow") == 0
 
 
 async def test_a_client_that_expects_100_continue_is_told_to_send_its_body(server: Server) -> None:
-    reader, writer = await asyncio.open_connection("127.0.0.1", server._port)
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
     writer.write(
         b"POST /api/v1/locks/renew HTTP/1.1\r\nhost: x\r\nexpect: 100-Continue\r\n"
         b"content-type: application/json\r\ncontent-length: 19\r\n\r\n"
@@ -385,11 +292,11 @@ async def test_a_client_that_expects_100_continue_is_told_to_send_its_body(serve
 
 async def test_a_stopping_node_takes_no_request(server: Server) -> None:
     """Not on a connection that it has already admitted either, so the node is not even asked."""
-    server.node.stopping = True
+    await server.gateway.router.withdraw(within_s=0)
 
     status, _, problem = await server.ask("POST", "/api/v1/locks/acquire", ACQUIRE)
 
-    assert (status, problem["outcome"]) == (503, "not_taken")
+    assert (status, problem["outcome"], server.node.asked) == (503, "not_taken", [])
 
 
 async def test_unsafe_request_id_is_replaced(server: Server) -> None:

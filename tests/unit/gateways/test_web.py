@@ -3,15 +3,15 @@
 from types import SimpleNamespace
 
 import pytest
-from raftlock.gateways.cluster.model import GetResult, LockPage, Members
 
-from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.web import wording
 from raftlock.gateways.web.views import charts, history, nodes, search
 from raftlock.locks.listing import FROM_THE_START
 from raftlock.telemetry.histogram import Histogram
 from raftlock_wire.answers import Period, Sample
+from raftlock_wire.messages import Op
+from tests.unit.gateways.rig import CALLER, OK, Gateway, ScriptedNode, info, now_s, simulated
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_chart_has_a_gap_where_the_node_stalled():
     leaders = Period(renewals=50, refusals=0, expiries=0, p50_us=None, p99_us=None)
 
     rates, latency, held = charts.charts(
-        1, [sample, sample, None, None, sample], Members([], [leaders])
+        1, [sample, sample, None, None, sample], SimpleNamespace(activity=[leaders])
     )
 
     assert (held.top, held.lines[0].path) == ("20", "M1000 500h0M727 500h0L636 500")
@@ -69,7 +69,9 @@ def test_a_follower_says_that_its_leader_is_out_of_space():
     status = {"role": "follower", "leader": 1, "table_size": 0, "table_size_max": 0}
     full = Period(renewals=0, refusals=0, expiries=0, p50_us=None, p99_us=None, full="disk")
 
-    health = nodes.health(SimpleNamespace(status=status, is_own=True, cluster=Members([], [full])))
+    cluster = SimpleNamespace(members=[], activity=[full])
+
+    health = nodes.health(SimpleNamespace(status=status, is_own=True, cluster=cluster))
 
     assert (health.verdict, "(disk)" in health.notices[0][1]) == ("Not granting locks", True)
 
@@ -83,38 +85,18 @@ def test_wildcard_host_does_not_allow_dns_rebinding_to_force_a_lock():
     assert check.allows_change_from_page("127.0.0.1:7421", has_key=False)
 
 
+@simulated
 async def test_a_large_table_is_indexed_only_on_request_and_never_waited_for():
-    lists = []
+    scripts = {"list": [(*OK, 0, [], FROM_THE_START)], "get": [(*OK, 0, info(session=1, token=0))]}
+    node, began_s = ScriptedNode(delay_s=0.03, **scripts), now_s()
+    router, status = Gateway(node).router, {"locks": 10_000_000}
+    visit = SimpleNamespace(router=router, status=status, caller=CALLER, readable=("",))
 
-    async def list_locks(request, caller, *, patience_s):
-        lists.append((request.what, request.stale, patience_s < 0.1))
-        return LockPage([], FROM_THE_START, 0)
+    opened, asked = [await search.find(visit, [visit], query) for query in ({}, {"q": "r"})]
 
-    async def get(request, caller):
-        return GetResult(SimpleNamespace(resource=request.resource, token=0), None)
-
-    router = Router(
-        None,
-        own=0,
-        count=1,
-        name="",
-        key_namespace=b"",
-        admit=print,
-        clock=None,
-        count_requests=None,
-    )
-    router.clients[0] = SimpleNamespace(list_locks=list_locks, get=get)
-    visit = SimpleNamespace(
-        router=router,
-        status={"locks": 10_000_000},
-        caller=None,
-        readable=("",),
-    )
-
-    opened, asked = [await search.find(visit, [visit], query) for query in ({}, {"q": "order:7"})]
-
-    assert (opened.state, asked.state, lists) == ("unasked", "indexing", [("order:7", True, True)])
-    assert [info.resource for info, _ in asked.rows] == ["order:7"]
+    assert (opened.state, asked.state, now_s() - began_s < 0.1) == ("unasked", "indexing", True)
+    assert node.fields(Op.LIST) == [(0, "r", "", search.SHOWN, True)]
+    assert [info.resource for info, _ in asked.rows] == ["r"]
 
 
 class LongLog:
@@ -134,7 +116,7 @@ class LongLog:
         end = min(place[0] + 700, self.LAST + 1)
         rows = [{"index": i, "operation": "release"} for i in self.indexes if place[0] <= i < end]
         return SimpleNamespace(
-            records=rows,
+            rows=rows,
             spans=[(place[0], end - 1)] if end > place[0] else [],
             next_index=end,
             next_position=0,

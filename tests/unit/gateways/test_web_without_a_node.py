@@ -1,71 +1,46 @@
 """The web page of a gateway that has no node of its own, in front of two shards."""
 
-import time
-from types import SimpleNamespace
+import asyncio
 
-import pytest
-from raftlock.gateways.cluster.model import AcquireRequest, Claim
-
-from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster.router import Router
-from raftlock.gateways.core.errors import InvalidRequest, NotServed
+from raftlock.gateways.core.errors import InvalidRequest
 from raftlock.gateways.web.handlers import PageHandlers
-from raftlock.testing.fixture.node import MemoryNode
+from raftlock.gateways.web.rendering import Renderer
 from raftlock_wire.shards import shard_of
 from tests.e2e.web.conftest import text_of
+from tests.unit.gateways.rig import CALLER, Cluster, Gateway, ScriptedNode, simulated, terms
 
-CALLER = Caller(address="browser", credentials=None)
 NAME = next(name for name in "abcdef" if shard_of(name, 2) == 1)
 
 
-def router_of(node, count):
-    return Router(
-        node,
-        own=0,
-        count=count,
-        name="test",
-        key_namespace=b"",
-        admit=lambda *_: None,
-        clock=time.monotonic,
-        count_requests=lambda _: None,
-    )
-
-
-def failing(error):
-    async def fail(*_, **__):
-        raise error
-
-    return fail
-
-
-@pytest.fixture
-async def gateway():
+class Page(PageHandlers):
     """Shard 0 is down, and a lock of shard 1 has two holders."""
-    node = MemoryNode("n1:1")
-    await node.ready()
-    router, client = router_of(node, 2), router_of(node, 1).clients[0]
-    down = SimpleNamespace(status=failing(NotServed(unknown=False, why="no node answers")))
-    router.clients[:] = down, client
-    for owner in ("ann", "bob"):
-        request = AcquireRequest((Claim(NAME, 1, 0),), owner, 60_000, 0, None)
-        (await client.acquire(request, key=None, caller=CALLER)).settle(delivered=True)
 
-    async def anonymous(_):
-        return "", None
+    @classmethod
+    async def prepared(cls):
+        gateway = Gateway(ScriptedNode(), Cluster().node(), own=None)
+        gateway.link.disconnect()
+        page = cls(gateway.backend(node_id=0), None)
+        page.client, page.renderer = gateway.router.clients[1], Renderer()
+        for owner in ("ann", "bob"):
+            await page.client.acquire(terms((NAME, 1, 0), ttl_s=60)._replace(owner=owner), CALLER)
+        return page
 
-    async def view(query):
-        body, status, _ = await page.render_view(CALLER, query)
+    async def _renderer(self):
+        """Simulated time does not wait for a thread."""
+        return self.renderer
+
+    async def html(self, query):
+        body, status, _ = await self.render_view(asyncio.sleep(0, CALLER), query)
         assert status == 200
         return body.decode()
 
-    page = PageHandlers(router, None, anonymous, None)
-    return SimpleNamespace(view=view, client=client)
 
-
-async def test_every_view_works_while_the_first_shard_is_down(gateway):
+@simulated
+async def test_every_view_works_while_the_first_shard_is_down():
+    page = await Page.prepared()
     queries = "", "shard=1", "view=locks", f"lock={NAME}"
 
-    views = [await gateway.view(query) for query in queries]
+    views = [await page.html(query) for query in queries]
 
     down, up, search, lock = map(text_of, views)
     assert "This gateway cannot reach shard 0" in down
@@ -77,10 +52,16 @@ async def test_every_view_works_while_the_first_shard_is_down(gateway):
     assert [html for html in views if "this node" in html.lower()] == []
 
 
-async def test_a_node_that_refuses_details_costs_the_page_only_those(gateway):
-    gateway.client.details = failing(InvalidRequest("code: 64 is not a known request"))
+@simulated
+async def test_a_node_that_refuses_details_costs_the_page_only_those():
+    page = await Page.prepared()
 
-    overview, search = [text_of(await gateway.view(query)) for query in ("shard=1", "view=locks")]
+    async def refuse(*_, **__):
+        raise InvalidRequest("code: 64 is not a known request")
+
+    page.client.details = refuse
+
+    overview, search = [text_of(await page.html(query)) for query in ("shard=1", "view=locks")]
 
     assert "Node 1 Healthy Leader" in overview
     assert "Node 1 of shard 1 did not report its queues" in overview

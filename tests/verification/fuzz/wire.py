@@ -4,8 +4,6 @@ import json
 from collections.abc import Container, Sequence
 from typing import Any
 
-from raftlock.gateways.local.acquire import acquire_fields
-
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.locks import VERSIONS, LockTable, listing
@@ -37,7 +35,16 @@ from raftlock_wire.invariant import InvariantViolation, check
 from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.membership import Member, Membership, cluster_id_of, decode_membership
 from raftlock_wire.own import pack_own
-from raftlock_wire.requests import Describe, Genesis, Get, List, Request, SetVersion, from_fields
+from raftlock_wire.requests import (
+    Describe,
+    Genesis,
+    Get,
+    List,
+    Release,
+    Request,
+    SetVersion,
+    from_fields,
+)
 from tests.verification.fuzz.judge import Target
 
 TOKEN = 1_800_000_000_000_001
@@ -347,11 +354,10 @@ def _http(data: bytes) -> Any:
     if "serial" in body:
         return bodies.metadata_change(body)
     if "lockToken" in body:
-        return bodies.renewal(body) if "ttl" in body else bodies.grant(body)
+        return bodies.renewal(body) if "ttl" in body else bodies.grant(body, Release)
     order = bodies.acquire_order(body)
     # A valid body must translate to a valid protocol acquire.
-    op, *fields = acquire_fields(1, 1, order)
-    check_request(unpack(pack((int(op), 1, *fields))))
+    check_request(unpack(pack((int(Op.ACQUIRE_CLAIMS), 1, 1, 0, 1, *order, ()))))
     return order
 
 
