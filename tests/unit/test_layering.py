@@ -284,21 +284,15 @@ def test_only_the_command_line_imports_click() -> None:
     assert users == {"raftlock.cli"}
 
 
-def test_the_local_client_knows_no_gateway() -> None:
-    """It uses only the wire protocol and the node's ports, so that any gateway can share it."""
-    own = (
-        "raftlock_wire",
-        "raftlock.gateways.local",
-        "raftlock.gateways.ports",
-        "raftlock.transport.ports",
-    )
-    files = [*files_of("raftlock/gateways/local"), ROOT / "raftlock/gateways/ports.py"]
+def test_the_gateways_cluster_client_knows_no_port() -> None:
+    """HTTP, the web page and etcd's API can therefore all share it."""
+    ports = tuple(f"raftlock.gateways.{name}" for name in ("http", "web", "etcd", "net"))
+    folders = (f"raftlock/gateways/{name}" for name in ("core", "cluster", "merge"))
+    files = [file for folder in folders for file in files_of(folder)]
 
     imported = {module for file in files for module in imports_of(file.read_text())}
 
-    assert {
-        m for m in imported if m.startswith(("raftlock", "http")) and not m.startswith(own)
-    } == set()
+    assert {module for module in imported if module.startswith(ports)} == set()
 
 
 def test_a_node_runs_without_the_etcd_extra() -> None:

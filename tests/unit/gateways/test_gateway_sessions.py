@@ -18,6 +18,7 @@ from tests.unit.gateways.rig import (
     Gateway,
     ScriptedNode,
     failure,
+    now_s,
     simulated,
     until,
 )
@@ -28,6 +29,14 @@ PAST_THE_TTL_S = SESSION_TTL_MS / 1_000 + 2
 
 async def release(gateway, lease):
     await grants.release(gateway.client, r.Release(0, lease.resource, lease.token), CALLER)
+
+
+async def pause_and_miss_all(gateway, cluster):
+    """The gateway has the cluster's first link."""
+    conn = min(cluster.receivers)
+    receive, cluster.receivers[conn] = cluster.receivers[conn], lambda _lost: None
+    await gateway.link.pause(PAST_THE_TTL_S)
+    cluster.receivers[conn] = receive
 
 
 @pytest.mark.parametrize(("slots_max", "count"), [(SLOTS_MAX, SLOTS_MAX + 1), (2, 5)])
@@ -87,10 +96,7 @@ async def test_an_acquire_that_meets_an_expired_session_is_repeated_in_a_new_one
     cluster = Cluster()
     gateway = Gateway(cluster.node())
     await gateway.acquire("first")
-    (conn,) = cluster.receivers
-    receive, cluster.receivers[conn] = cluster.receivers[conn], lambda _lost: None
-    await gateway.link.pause(PAST_THE_TTL_S)
-    cluster.receivers[conn] = receive
+    await pause_and_miss_all(gateway, cluster)
 
     lease = await gateway.acquire()
 
@@ -105,14 +111,29 @@ async def test_a_grant_that_a_paused_worker_never_heard_of_is_released_as_its_ca
     lease = await other.acquire()
     waiter = gateway.acquire(caller=ANN, wait_s=60, ttl_s=60)
     await asyncio.sleep(0.05)
-    gateway.link.disconnect()
-    await release(other, lease)
-    await asyncio.sleep(PAST_THE_TTL_S)
+    await asyncio.gather(pause_and_miss_all(gateway, cluster), release(other, lease))
     assert cluster.holder().principal == "ann"
 
-    gateway.link.connect()
-
     assert ((await failure(waiter)).code, cluster.holder()) == ("cancelled", None)
+
+
+@simulated
+async def test_a_waiter_without_a_link_is_unknown_after_5_s_and_is_withdrawn_later():
+    cluster = Cluster()
+    gateway = Gateway(cluster.node())
+    lease = await gateway.acquire(ttl_s=60)
+    waiter = gateway.acquire(wait_s=60)
+    await asyncio.sleep(1)
+    gateway.link.disconnect()
+    began_s = now_s()
+
+    error = await failure(waiter)
+
+    assert (error.unknown, now_s() - began_s) == (True, pytest.approx(5))
+    gateway.link.connect()
+    await gateway.at_rest()
+    await release(gateway, lease)
+    assert cluster.holder() is None
 
 
 @simulated

@@ -69,7 +69,7 @@ class Port:
         self.guards = Guards(
             lambda guard: Echo(guard, self),
             lambda _address, reason, _why: self.refused.update([reason]),
-            SimpleNamespace(http_connections_max=connections_max),
+            connections_max,
         )
 
     def connect(self, data=b""):

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from raftlock.gateways.node.errors import NotServed, Refused
 
+from raftlock.gateways.core.errors import NotServed, Refused
 from raftlock.gateways.http.endpoints import locks
 from raftlock.gateways.http.problems import Problem, problem_of
 from raftlock_wire.messages import Op

@@ -34,6 +34,7 @@ from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.invariant import InvariantViolation, check
 from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.membership import Member, Membership, cluster_id_of, decode_membership
+from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.requests import (
     Describe,

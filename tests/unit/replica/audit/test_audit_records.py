@@ -6,6 +6,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 import pytest
+from msgspec.structs import replace
 
 from raftlock.audit import AuditDamaged
 from raftlock.gateways.http.endpoints import audit as http
@@ -13,7 +14,6 @@ from raftlock.gateways.http.problems import Problem
 from raftlock.replica.jobs.queries import RecordsJob, RecordsRead, RecordsRunner
 from raftlock.server.audit.threads import PAGE_S, REST, SLICE_S, paced
 from raftlock_wire import limits
-from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import from_fields
@@ -210,7 +210,7 @@ def test_far_future_time_is_clamped(until: str) -> None:
     link = http.next_path(page, [(8, 2)])
     again = http.records_page(dict(parse_qsl(link.partition("?")[2])))
 
-    check_request((int(Op.AUDIT_READ), 1, *page))
+    replace(page, id=1).check()
     assert (page.until_us, again.until_us) == (limits.NUMBER_MAX, limits.NUMBER_MAX)
 
 
@@ -224,7 +224,7 @@ def test_query_fields_carry_over_to_the_next_page_link() -> None:
     link = http.next_path(page, [(8, 2)])
     names = dict(part.split("=") for part in link.partition("?")[2].split("&"))
 
-    check_request((int(Op.AUDIT_READ), 1, *page))
+    replace(page, id=1).check()
     assert page[:7] == (5, 6, "a", "ü&", "o", 7, "acquire")
     assert page[7:] == (1_795_608_000_000_000, 1_795_651_200_000_000, 9)
     assert (names["prefix"], names["from"], names["limit"]) == ("%C3%BC%26", "8.2", "9")
