@@ -296,19 +296,16 @@ def test_the_gateways_cluster_client_knows_no_port() -> None:
 
 
 def test_a_node_runs_without_the_etcd_extra() -> None:
-    """Only the gateway's own process may load its libraries. The node shares `order` with it, and nothing else."""
-    graph = import_graph(project_sources())
-    outside = ("raftlock.gateways.etcd", "raftlock.server.gateway.__main__")
+    """Only a gateway's worker may load its libraries."""
+    etcd = "raftlock.gateways.etcd"
 
-    used = {
-        imported
-        for module, imports in graph.items()
-        for imported in imports
-        if imported.startswith(outside[:2]) and not module.startswith(outside)
+    users = {
+        module
+        for module, imports in import_graph(project_sources()).items()
+        if not module.startswith(etcd) and any(name.startswith(etcd) for name in imports)
     }
 
-    assert used == {"raftlock.gateways.order"}
-    assert graph["raftlock.gateways.order"] == graph["raftlock.gateways.etcd"] == set()
+    assert users == {"raftlock.server.gateway.worker"}
 
 
 def test_the_product_imports_neither_its_tests_nor_the_fixture() -> None:

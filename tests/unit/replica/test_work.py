@@ -71,6 +71,12 @@ def acquires(node):
     return [astuple(claim)[1:] for claim in claims]
 
 
+def keyed_acquires(node):
+    full, stays = r.Claim("full", 1, node.count), r.Claim("stays", 1, 1)
+    refused = (b"f" * 16, (full,), "ann", HOUR_MS, 0, None)
+    return [refused, (b"s" * 16, (stays,), "ann", HOUR_MS, HOUR_MS, None)] * 2
+
+
 def plain_acquires(node):
     session, slot, _ = node.key("reuse waits")
     return [(session, slot, next(node.numbers), name, "bob", 0, 0, None) for name in NAMES]
@@ -95,6 +101,8 @@ REQUESTS = {
                        str(max(grant.token for grant in node.table.holders("orphans/last"))))],
     r.Renew: lambda node: [(Raw(encode([(name, 1) for name in NAMES] + [node.lease("stays")])),)],
     r.Hello: once(1, 1, None, None, "again"),
+    r.OpenLink: once(1, 1, None, None, "again", False),
+    r.ReportRefusal: once("unauthenticated", "the API key is unknown"),
     r.OpenSession: once(b"n" * 16, 300_000),
     r.Attach: lambda node: [(node.owner, node.table.session(node.owner).nonce)],
     r.KeepAlive: lambda node: [(node.owner,)],
@@ -121,6 +129,7 @@ REQUESTS = {
     r.ChangeMetadata: lambda node: [(*node.lease("full"), 1, {"k": "v"})],
     r.LoggedRenew: lambda node: [node.lease("stays"), ("orphans/first", 1)],
     r.AcquireClaims: acquires,
+    r.AcquireKeyed: keyed_acquires,
     r.Acquire: plain_acquires,
     r.Release: lambda node: [*stale_tokens()(node), node.lease("full"), node.lease("release")],
     r.ForceRelease: lambda node: [(*node.lease("force"), "stuck", True)],
@@ -186,9 +195,8 @@ def work():
                         cost, answers = node.measure(
                             [request], own=own, waits=kind is not r.AuditRead
                         )
-                    assert kind is r.Hello or Status.BAD_REQUEST not in [a[1] for a in answers], (
-                        answers
-                    )
+                    is_refused = Status.BAD_REQUEST in [answer[1] for answer in answers]
+                    assert issubclass(kind, r.Hello) or not is_refused, answers
                     found[count, kind].append(cost)
     return found
 

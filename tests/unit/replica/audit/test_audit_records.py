@@ -225,8 +225,8 @@ def test_query_fields_carry_over_to_the_next_page_link() -> None:
     names = dict(part.split("=") for part in link.partition("?")[2].split("&"))
 
     replace(page, id=1).check()
-    assert page[:7] == (5, 6, "a", "ü&", "o", 7, "acquire")
-    assert page[7:] == (1_795_608_000_000_000, 1_795_651_200_000_000, 9)
+    assert page.fields()[2:9] == (5, 6, "a", "ü&", "o", 7, "acquire")
+    assert page.fields()[9:] == (1_795_608_000_000_000, 1_795_651_200_000_000, 9)
     assert (names["prefix"], names["from"], names["limit"]) == ("%C3%BC%26", "8.2", "9")
     assert names["since"] == "2026-11-25T12%3A00%3A00.000000Z"
 
