@@ -54,6 +54,7 @@ USER 10001:10001
 VOLUME /var/lib/raftlock
 EXPOSE 7401 7411 7421 7431
 STOPSIGNAL SIGTERM
+# This checks a node. For `raftlock gateway`, pass --no-healthcheck and probe /readyz.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=30s --retries=3 CMD ["raftlock", "healthcheck"]
 ENTRYPOINT ["tini", "--", "raftlock"]
 CMD ["server"]

@@ -1,4 +1,5 @@
 # Prometheus alerting rules (see docs/monitoring.md). They expect every node to be scraped under job="raftlock".
+# Separate gateways belong in the job raftlock-gateway.
 # In a set of shards, every target also needs the label `shard`, with its shard's number.
 groups:
   - name: raftlock-service
@@ -58,21 +59,21 @@ groups:
           summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}The recovered cluster grants no lock for another {{ $value | humanizeDuration }}."
           description: "It waits for the old cluster's leases to expire. If you know that they expire sooner, use raftlock shorten-wait."
       - alert: RaftlockReloadFailed
-        expr: raftlock_reload_failed{job="raftlock"} == 1
+        expr: raftlock_reload_failed{job="raftlock"} == 1 or raftlock_gateway_reload_failed{job=~"raftlock|raftlock-gateway"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot reload its {{ $labels.files }} files."
           description: "The previous files stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why."
       - alert: RaftlockJwksFetchFailed
-        expr: raftlock_jwks_failed{job="raftlock"} == 1
+        expr: raftlock_jwks_failed{job=~"raftlock|raftlock-gateway"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot load the keys of the token issuer {{ $labels.issuer }}."
           description: "Its last good keys stay in use, so tokens with a new key are refused, and after a restart all are. jwks_failed in its log says why."
       - alert: RaftlockCertificateEnds
-        expr: raftlock_tls_expiry_timestamp_seconds{job="raftlock"} - time() < 14 * 86400
+        expr: raftlock_tls_expiry_timestamp_seconds{job=~"raftlock|raftlock-gateway"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "A certificate in {{ $labels.field }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
@@ -167,6 +168,23 @@ groups:
         annotations:
           summary: "The etcd gateway of {{ $labels.instance }} keeps crashing."
           description: "gateway_ended in the log has the exit code. Each crash disconnects the etcd clients of that node."
+      - alert: RaftlockGatewayDies
+        expr: >-
+          increase(raftlock_gateway_restarts_total{job=~"raftlock|raftlock-gateway"}[15m]) > 3
+          unless raftlock_etcd_gateway_up{job="raftlock"}
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway of {{ $labels.instance }} keeps crashing."
+          description: "gateway_ended in the log has the exit code. Each crash disconnects its HTTP clients."
+      - alert: RaftlockGatewayCutOff
+        expr: >-
+          raftlock_gateway_link_up{job=~"raftlock|raftlock-gateway"} == 0
+          unless on (instance) raftlock_has_cluster{job="raftlock"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway of {{ $labels.instance }} has no link to shard {{ $labels.to_shard }}."
+          description: "shard_unreachable or cluster_unreachable in the log says why."
       - alert: RaftlockLateExpiry
         expr: raftlock_deadline_overdue_seconds{job="raftlock"} > 1
         for: 30s
@@ -206,9 +224,9 @@ groups:
         # A status code's series first appears with the value 1, which increase() does not see.
         expr: >-
           sum by (shard, instance, route) (
-          increase(raftlock_http_requests_total{job="raftlock", code="500"}[15m]) > 0
-          or raftlock_http_requests_total{job="raftlock", code="500"}
-          unless raftlock_http_requests_total{job="raftlock", code="500"} offset 15m)
+          increase(raftlock_http_requests_total{job=~"raftlock|raftlock-gateway", code="500"}[15m]) > 0
+          or raftlock_http_requests_total{job=~"raftlock|raftlock-gateway", code="500"}
+          unless raftlock_http_requests_total{job=~"raftlock|raftlock-gateway", code="500"} offset 15m)
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} answered {{ $labels.route }} with status 500."

@@ -135,10 +135,6 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
                 (rate("raftlock_key_watch_changes_total", "instance"), "{{instance}} changes"),
                 (rate("raftlock_key_watches_ended_total", "cause"), "ended: {{cause}}"),
             )),
-            Panel("Gateways", "short", "1 while it serves, and its restarts per five minutes.", (
-                (now("raftlock_etcd_gateway_up"), "{{instance}} up"),
-                (f"sum by (instance) (increase(raftlock_etcd_gateway_restarts_total{OF}[5m]))", "{{instance}} restarts"),
-            )),
         ),
     ),
     (
@@ -184,8 +180,8 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
             latency("Event loop lag", "raftlock_loop_stall_seconds", "Stalls over 50 ms delay lease expiry."),
             Panel("Longest stall", "s", "Since the process started.", ((now("raftlock_loop_longest_stall_seconds"), "{{instance}}"),)),
             Panel("Queue lengths", "short", "", ((now("raftlock_queue_length", "instance, queue"), "{{instance}} {{queue}}"),)),
-            Panel("CPU", "percentunit", "Of one core.", ((f"rate(process_cpu_seconds_total{OF}[$__rate_interval])", "{{instance}}"),)),
-            Panel("Memory", "bytes", "Resident.", ((f"process_resident_memory_bytes{OF}", "{{instance}}"),)),
+            Panel("CPU", "percentunit", "Of one core.", ((f"rate(process_cpu_seconds_total{OF}[$__rate_interval])", "{{instance}}"), (f"rate(raftlock_gateway_cpu_seconds_total{OF}[$__rate_interval])", "{{instance}} gateway"))),
+            Panel("Memory", "bytes", "Resident.", ((f"process_resident_memory_bytes{OF}", "{{instance}}"), (now("raftlock_gateway_resident_memory_bytes"), "{{instance}} gateway"))),
         ),
     ),
     (
@@ -196,6 +192,10 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
             Panel("Refused peer connections", "ops", "Incoming by reason, outgoing by peer.", (
                 (rate("raftlock_peer_connections_refused_total", "reason"), "{{reason}}"),
                 (rate("raftlock_refused_by_peer_total", "instance, peer"), "{{instance}} refused by node {{peer}}"),
+            )),
+            Panel("Gateways", "short", "1 while it serves, and its restarts per five minutes.", (
+                (now("raftlock_gateway_up"), "{{instance}} up"),
+                (f"sum by (instance) (increase(raftlock_gateway_restarts_total{OF}[5m]))", "{{instance}} restarts"),
             )),
             Panel("HTTP responses", "reqps", "By status code. 499 means that the client disconnected.", ((rate("raftlock_http_requests_total", "code"), "{{code}}"),)),
             latency("HTTP latency", "raftlock_http_request_duration_seconds", "Includes time spent waiting for a lock.", "route"),

@@ -82,6 +82,7 @@ nav:
       - Shards: shards.md
       - Regions: regions.md
       - Load balancers: load-balancers.md
+      - Gateways: gateways.md
       - Backups and recovery: backups.md
       - Kubernetes: kubernetes.md
       - Security: security.md

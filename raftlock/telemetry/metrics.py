@@ -87,8 +87,8 @@ METRICS = (
     Metric("raftlock_key_watches", _G, "Watches of keys that wait on this node, those of queued etcd locks included."),
     Metric("raftlock_key_watch_changes_total", _C, "Changes of keys sent to watchers."),
     Metric("raftlock_key_watches_ended_total", _C, "Watches of keys that could not continue.", ("cause",)),
-    Metric("raftlock_etcd_gateway_up", _G, "1 while the etcd gateway accepts connections."),
-    Metric("raftlock_etcd_gateway_restarts_total", _C, "Restarts of the etcd gateway process."),
+    Metric("raftlock_etcd_gateway_up", _G, "`raftlock_gateway_up`, on a node with `etcd_address`."),
+    Metric("raftlock_etcd_gateway_restarts_total", _C, "`raftlock_gateway_restarts_total`, likewise."),
     # Leases
     Metric("raftlock_deadlines_armed", _G, "Leader only: running timers. After an election, distant deadlines are armed later.", ("kind",)),
     Metric("raftlock_timer_entries_dead", _G, "Leader only: cancelled timers that still take memory.", ("kind",)),

@@ -61,7 +61,8 @@ persistence:
   # The audit log takes up to 10 GiB (config.audit_size).
   size: 20Gi
 
-# The lock table may grow to about half of the memory limit. A CPU limit would stall the leader's heartbeats.
+# The lock table may grow to about half of the memory limit, and the node's gateway needs about 0.1 GiB.
+# A CPU limit would stall the leader's heartbeats.
 resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}

@@ -245,6 +245,48 @@ tests:
               summary: "etcd leases are at 85% of their quota."
               description: "Some clients take a lease for every attempt to lock and never revoke it. Shorten their TTL, or let them retry less often."
 
+  - name: gateways that keep dying, lose a link or cannot reload
+    interval: 1m
+    input_series:
+      - series: 'raftlock_gateway_restarts_total{job="raftlock-gateway", instance="g", worker="1"}'
+        values: "0 1 2 4 6"
+      - series: 'raftlock_gateway_restarts_total{job="raftlock", instance="with-etcd"}'
+        values: "0 1 2 4 6"
+      - series: 'raftlock_etcd_gateway_up{job="raftlock", instance="with-etcd"}'
+        values: "1x4"
+      - series: 'raftlock_gateway_link_up{job="raftlock-gateway", instance="g", to_shard="2"}'
+        values: "1 1 0 0 0"
+      - series: 'raftlock_gateway_link_up{job="raftlock", instance="new", to_shard="0"}'
+        values: "0x4"
+      - series: 'raftlock_has_cluster{job="raftlock", instance="new"}'
+        values: "0x4"
+      - series: 'raftlock_gateway_reload_failed{job="raftlock", instance="a", files="tls"}'
+        values: "1x4"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RaftlockGatewayDies}
+      - {eval_time: 3m, alertname: RaftlockGatewayCutOff}
+      - eval_time: 4m
+        alertname: RaftlockGatewayDies
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock-gateway, instance: g, worker: "1"}
+            exp_annotations:
+              summary: "The gateway of g keeps crashing."
+              description: "gateway_ended in the log has the exit code. Each crash disconnects its HTTP clients."
+      - eval_time: 4m
+        alertname: RaftlockGatewayCutOff
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock-gateway, instance: g, to_shard: "2"}
+            exp_annotations:
+              summary: "The gateway of g has no link to shard 2."
+              description: "shard_unreachable or cluster_unreachable in the log says why."
+      - eval_time: 4m
+        alertname: RaftlockReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock, instance: a, files: tls}
+            exp_annotations:
+              summary: "a cannot reload its tls files."
+              description: "The previous files stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why."
+
   - name: a gateway that restarts once, and later keeps dying
     interval: 1m
     input_series:

@@ -7,13 +7,14 @@ from typing import Any
 from prometheus_client.openmetrics import parser as openmetrics
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftlock.telemetry.exposition import Exposition
+from raftlock.telemetry.exposition import render
 from raftlock.telemetry.histogram import DURATION_US, Histogram
 from raftlock.telemetry.metrics import (
     BY_NAME,
     METRICS,
     Kind,
 )
+from raftlock.telemetry.samples import ProcessSamples, series_of
 
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "monitoring.md"
 
@@ -48,15 +49,15 @@ def test_a_scrape_parses_and_holds_what_was_counted() -> None:
     histogram = Histogram(DURATION_US)
     for value_us in (90, 700, 700, 20_000_000):
         histogram.observe(value_us)
-    exposition = Exposition(
-        lambda: {
+    process = ProcessSamples.of(
+        {
             "raftlock_term": {(): 4},
             "raftlock_operations_total": {("acquire", "ok"): 5, ("release", "not_held"): 1},
             "raftlock_wal_sync_duration_seconds": {(): (histogram, 1e-6)},
         }
     )
 
-    text, content_type = exposition.render("")
+    text, content_type = render(process, "")
     families = {f.name: f for f in text_string_to_metric_families(text.decode())}
     samples = {
         (s.name, *sorted(s.labels.items())): s.value for f in families.values() for s in f.samples
@@ -71,10 +72,23 @@ def test_a_scrape_parses_and_holds_what_was_counted() -> None:
     assert "process_resident_memory_bytes" in families
 
 
+def test_workers_share_one_family_and_are_labelled() -> None:
+    process = ProcessSamples.of({})
+    process.workers = [series_of({"raftlock_gateway_link_up": {("2",): up}}) for up in (1, 0)]
+
+    families = text_string_to_metric_families(render(process, "")[0].decode())
+
+    (family,) = (one for one in families if one.name == "raftlock_gateway_link_up")
+    assert [(sample.labels, sample.value) for sample in family.samples] == [
+        ({"to_shard": "2", "worker": "0"}, 1),
+        ({"to_shard": "2", "worker": "1"}, 0),
+    ]
+
+
 def test_openmetrics_is_served_on_request() -> None:
     """A scraper that accepts OpenMetrics gets it, with its end mark."""
-    text, content_type = Exposition(lambda: {"raftlock_term": {(): 1}}).render(
-        "application/openmetrics-text; version=1.0.0"
+    text, content_type = render(
+        ProcessSamples.of({"raftlock_term": {(): 1}}), "application/openmetrics-text; version=1.0.0"
     )
 
     assert content_type.startswith("application/openmetrics-text")
@@ -86,7 +100,7 @@ def test_every_name_is_one_that_openmetrics_allows() -> None:
     counted = [metric for metric in METRICS if metric.kind is not Kind.HISTOGRAM]
     samples: dict[str, Any] = {m.name: {("x",) * len(m.labels): 1} for m in counted}
 
-    text, _ = Exposition(lambda: samples).render("application/openmetrics-text; version=1.0.0")
+    text, _ = render(ProcessSamples.of(samples), "application/openmetrics-text; version=1.0.0")
 
     families = {family.name for family in openmetrics.text_string_to_metric_families(text.decode())}
     assert {metric.name.removesuffix("_total") for metric in counted} <= families

@@ -31,7 +31,7 @@ spec:
 {{- with .Values.monitoring.alerts }}
 {{- if .enabled }}
 {{- $job := printf "%s/%s" $.Release.Namespace $name }}
-{{- $groups := ($.Files.Get "files/alerts.yml" | replace `job="raftlock"` (printf "job=%q" $job) | fromYaml).groups }}
+{{- $groups := ($.Files.Get "files/alerts.yml" | replace `job=~"raftlock|raftlock-gateway"` `job="raftlock"` | replace `job="raftlock"` (printf "job=%q" $job) | fromYaml).groups }}
 {{- if not $groups }}
 {{- fail "files/alerts.yml is missing from the chart. It links to deploy/alerts.yml: use a packaged chart, or a complete clone with symbolic links." }}
 {{- end }}
