@@ -26,7 +26,7 @@ from bench.report.options import add_seconds, count, positive
 from bench.report.results import EMPTY_SLICE, BenchError, write
 from bench.report.table import table
 from raftlock.loadgen.load import find_leader
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.access_file import new_key
 
 LOADS = (0.5, 1.0, 1.5, 2.0, 3.0)

@@ -27,7 +27,7 @@ from bench.peers.etcd import Etcd
 from bench.peers.warm_up import fresh_servers, leader_of
 from bench.report.results import BenchError, expect
 from raftlock.loadgen.load import find_leader
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.access_file import new_key
 
 LOGGED_NAMES = 20_000

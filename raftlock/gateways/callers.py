@@ -3,11 +3,12 @@
 import math
 from collections.abc import Hashable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from raftlock.replica.access.authorization import Rights
+if TYPE_CHECKING:
+    from raftlock.replica.access.authorization import Rights
 
 
 class Caller(msgspec.Struct, frozen=True):

@@ -12,7 +12,8 @@ from typing import Any
 
 from raftlock.replica import peer_messages
 from raftlock.replica.access.authorization import Access
-from raftlock.replica.clients.connections import NO_GATEWAY, UNKNOWN_KEY
+from raftlock.replica.access.principals import UNKNOWN_KEY
+from raftlock.replica.clients.connections import NO_GATEWAY
 from raftlock.replica.components import Components
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.jobs.audit import AuditJob

@@ -11,7 +11,7 @@ from http.client import HTTPConnection
 import pytest
 
 from raftlock.client import AsyncClient, Client, QuotaExceeded
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from tests.e2e.conftest import Cluster
 from tests.e2e.test_javascript import installed  # noqa: F401
 from tests.e2e.test_tls import raftlock

@@ -5,7 +5,8 @@ import shlex
 from pathlib import Path
 
 from raftlock.admin.init.plan import Node, Plan
-from raftlock.replica.access.authorization import GATEWAY, MAY, digest_of
+from raftlock.replica.access.authorization import GATEWAY, MAY
+from raftlock.replica.access.principals import digest_of
 from raftlock.transport.hosts import ip_of, is_loopback
 
 ADMIN = "admin"

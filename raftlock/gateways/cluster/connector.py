@@ -13,7 +13,6 @@ from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, framed
 from raftlock.client.net.connector import Connector, new_nonce
 from raftlock.gateways.core.link import LinkSession
 from raftlock.transport.dialer import Dialer
-from raftlock.transport.tls import why_of
 from raftlock_wire.answers import Answer, Forbidden, Welcome
 from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.requests import OpenLink
@@ -65,12 +64,9 @@ class LinkConnector(Connector):
         await super().open(wire, endpoint, dialer)
 
     def _greeted(self, endpoint: str, hello: asyncio.Future[Answer]) -> None:
-        if hello.cancelled():
+        if hello.cancelled() or hello.exception():
             return
-        if isinstance(error := hello.exception(), ssl.SSLError) and "ALERT" in str(error.reason):
-            # In TLS 1.3 a client learns only after the handshake that its certificate was refused.
-            self.refusal = f"{endpoint}: {why_of(error)}"
-        elif error is None and isinstance(answer := hello.result(), Welcome | Forbidden):
+        if isinstance(answer := hello.result(), Welcome | Forbidden):
             self.refusal = f"{endpoint}: {answer.why}" if isinstance(answer, Forbidden) else ""
 
     async def reach(self, address: str) -> None:

@@ -152,7 +152,7 @@ class HttpServer:
         host = request.header(b"host") or ""
         if self._hosts.allows(host, request.path, has_key=b"authorization" in request.headers):
             return
-        why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
+        why = f"Host: {show(host)} is not an allowed host name; add it to http_hosts"
         address = forwarded_address(request) or request.connection.guard.address
         self._backend.warn("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
@@ -224,7 +224,7 @@ def _bug(request: Request, request_id: str) -> Response:
     asked = {"method": request.method, "path": f"{request.path:.200}", "request_id": request_id}
     logs.event(log, "http_failed", level=logging.ERROR, exc_info=True, **asked)
     request.keep_alive = False
-    why = f"this is a bug in raftlock; see the http_failed event with request ID {request_id} in the node's log"
+    why = f"this is a bug in raftlock; see the http_failed event with request ID {request_id} in the log"
     return _as_response(Problem("internal", why), request_id)
 
 

@@ -22,7 +22,7 @@ from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock.gateways.web import safety
 from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
-from raftlock.gateways.web.views import charts, lock, nodes, search, shards
+from raftlock.gateways.web.views import charts, nodes, search, shards
 from raftlock.gateways.web.views.audit_budget import AuditBudget
 from raftlock.gateways.web.views.contention import Contention
 from raftlock.gateways.web.views.history import Histories
@@ -114,6 +114,8 @@ class PageHandlers:
             await visit.confirm()
             return "sign_in", {"refusal": ""}
         if "lock" in query:
+            from raftlock.gateways.web.views import lock
+
             await visit.confirm()
             return "lock", {"lock": await lock.describe(visit, query, self._histories)}
         visits = [visit if n == visit.shard else visit.on(n) for n in range(self._router.count)]
@@ -144,7 +146,7 @@ class PageHandlers:
         safety.require_own_page(request)
         host, has_key = request.header(b"host") or "", b"authorization" in request.headers
         if not self._hosts.allows_change_from_page(host, has_key=has_key):
-            raise Problem("forbidden", "add this page's host to the node's http_hosts by name")
+            raise Problem("forbidden", "add this page's host to http_hosts by name")
         ending = bodies.ending(await read(request, own_page=True))
         if not ending.token:
             raise bad_field("lockToken", "this field is required", up_to(NUMBER_MAX))

@@ -36,7 +36,7 @@ HEADERS = {
 def require_own_page(request: Request) -> None:
     """Refuse a request that the page's script did not make."""
     if PAGE_HEADER.lower().encode() not in request.headers or not _is_same_origin(request):
-        why = "only the node's own web page may use this path; programs use /api/v1"
+        why = "only raftlock's own web page may use this path; programs use /api/v1"
         raise Problem("forbidden", why)
 
 

@@ -3,15 +3,17 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from time import time_ns
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftlock.gateways.callers import Caller
 from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.errors import InvalidCredentials, NotServed, Overloaded, Refused
-from raftlock.replica.access.authorization import Rights, denied
 from raftlock_wire.answers import Details, MembersAndActivity
 from raftlock_wire.requests import Describe, ForceRelease, Request
+
+if TYPE_CHECKING:
+    from raftlock.replica.access.authorization import Rights
 
 CONFIRM_S = 1.5
 """How long a majority has to confirm the leader, before the page says that a node is cut off."""
@@ -107,7 +109,11 @@ class Visit:
         return self.cluster is not None and self._may(ForceRelease(0, name, 1, "", False))
 
     def _may(self, request: Request) -> bool:
-        return self.rights is None or not denied(request, self.rights, ())
+        if self.rights is None:
+            return True
+        from raftlock.replica.access.authorization import denied
+
+        return not denied(request, self.rights, ())
 
     @property
     def is_behind(self) -> bool:

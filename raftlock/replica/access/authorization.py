@@ -1,6 +1,5 @@
 """Authorization: whose an access key is, and which requests the access file's rules allow."""
 
-import hashlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -130,11 +129,6 @@ class Access:
             backup=any(BACKUP in rule.may for rule in mine),
             gateway=any(GATEWAY in rule.may for rule in mine),
         )
-
-
-def digest_of(key: str) -> str:
-    """Return the hexadecimal hash of a key. The file stores only hashes."""
-    return hashlib.sha256(key.encode()).hexdigest()
 
 
 # Checking requests

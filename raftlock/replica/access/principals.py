@@ -4,12 +4,14 @@ The principal of a JWT is `jwt:ISSUER:SUBJECT`. An issuer's name has no colon, a
 certificate gets a name with this prefix, so a token can never stand for anybody else.
 """
 
+import hashlib
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from raftlock_wire.ids import JWT_PRINCIPAL_PREFIX
 
 EVERYBODY = "*"
+UNKNOWN_KEY = "the API key is not in the access file"
 """In `who`: any client that is accepted, even one without a name."""
 PRINCIPAL, SUBJECT = "{principal}", "{subject}"
 """In a prefix of `locks`: the client's whole name, and the part that its token's claim gave."""
@@ -97,3 +99,8 @@ def own_prefixes(prefixes: tuple[str, ...], principal: str) -> tuple[str, ...]:
         if name and after[:1] not in name:
             found.append(before + name + after)
     return tuple(found)
+
+
+def digest_of(key: str) -> str:
+    """Return the hexadecimal hash of a key. The access file stores only hashes."""
+    return hashlib.sha256(key.encode()).hexdigest()

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from msgspec.structs import asdict
 
 from raftlock.locks import Placement
-from raftlock.replica.access.authorization import Access, Rights, digest_of
-from raftlock.replica.access.principals import TokenVerdict
+from raftlock.replica.access.authorization import Access, Rights
+from raftlock.replica.access.principals import UNKNOWN_KEY, TokenVerdict, digest_of
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.decode import Malformed, Message
 from raftlock.replica.clients.frames import Frame, Refused, bad_request
@@ -40,7 +40,6 @@ RENUMBERED_FROM = 1 << 52
 TOLD_AT_ONCE = 100
 """Connections that are sent ROUTES_LOST in one turn. Writing to all of them at once would stall a
 node with many clients just when it is needed for an election."""
-UNKNOWN_KEY = "the API key is not in the access file"
 NO_GATEWAY = """a gateway needs a credential, and a rule in the nodes' access file with may = ["gateway"] for it"""
 
 
@@ -217,6 +216,9 @@ class Clients:
             return NO_GATEWAY
         if self.access is not None and not request.authenticates:
             return "this cluster has an access file, so its gateways need one too"
+        # Members get their access files one at a time, and their gateways must reach each other meanwhile.
+        if self.access is None and request.authenticates and not origin.gateway:
+            return "this node has no access file, so nothing would enforce the gateway's"
         return ""
 
     def allow(self, access: Access) -> list[ClientConnection]:

@@ -17,8 +17,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftlock.replica.access.authorization import BACKUP, GATEWAY, MAY, Access, Rule, digest_of
-from raftlock.replica.access.principals import PRINCIPAL, SUBJECT, is_pattern, issuer_and_subject
+from raftlock.replica.access.authorization import BACKUP, GATEWAY, MAY, Access, Rule
+from raftlock.replica.access.principals import (
+    PRINCIPAL,
+    SUBJECT,
+    digest_of,
+    is_pattern,
+    issuer_and_subject,
+)
 from raftlock.server.config.access_fields import (
     Wrong,
     only_known,

@@ -109,6 +109,10 @@ class Worker:
     def told(self, state: State) -> None:
         """Take a new state from the supervisor."""
         is_scraped = state.scrapes != self._supervisor.state.scrapes
+        if state.access_key != self._supervisor.state.access_key:
+            # A link would otherwise keep an API key that a node once accepted, although that has lost its right.
+            for channel in (self._links.first, *self._links.channels.values()):
+                channel.link.credential.rejected()
         self._supervisor.told(state)
         if is_scraped:
             _tell(Sampled(state.scrapes, msgspec.msgpack.encode(series_of(self._all_samples()))))

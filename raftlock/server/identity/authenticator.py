@@ -5,16 +5,18 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import asynccontextmanager
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from raftlock.gateways.callers import Caller, InvalidCredentials, VerificationUnavailable
-from raftlock.replica.access.authorization import Access, Rights, digest_of
-from raftlock.replica.clients.connections import UNKNOWN_KEY
+from raftlock.replica.access.principals import UNKNOWN_KEY, digest_of
 from raftlock.server.identity.key_ring import Key
 from raftlock.server.identity.tokens import Samples, Tokens, Undecided, Verdict
 from raftlock.server.identity.verifier import NOT_REFRESHED, REVOKED, Refusal, Verified
 from raftlock_wire.ids import is_jwt
 from raftlock_wire.limits import AUTH_SIZE_MAX
+
+if TYPE_CHECKING:
+    from raftlock.replica.access.authorization import Access, Rights
 
 _UNKNOWN_KEY = Refusal("access_key", UNKNOWN_KEY)
 

@@ -9,8 +9,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from raftlock.replica.access.authorization import Access, digest_of
-from raftlock.replica.access.principals import TokenVerdict
+import jwt  # noqa: F401 - importing it for the first token would stall the node's event loop
+
+from raftlock.replica.access.authorization import Access
+from raftlock.replica.access.principals import TokenVerdict, digest_of
 from raftlock.replica.clients.decode import decode_frame
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.server.identity.admitted import Admitted

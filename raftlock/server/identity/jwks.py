@@ -1,13 +1,15 @@
 """Loads an issuer's public keys from a JWKS file or URL. Everything here blocks."""
 
 import json
-from typing import Any
-
-from jwt import PyJWK, PyJWTError
+from typing import TYPE_CHECKING, Any
 
 from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity.download import download
 from raftlock.server.identity.fetch import JWKS_SIZE_MAX
+
+if TYPE_CHECKING:
+    from jwt import PyJWK
+
 
 ALGORITHMS = (
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
@@ -65,6 +67,8 @@ def _keys_of(data: bytes) -> Keys:
 
 
 def _key_of(member: Any) -> PyJWK:
+    from jwt import PyJWK, PyJWTError
+
     if not isinstance(member, dict):
         raise ValueError("a key is not a JSON object")
     if "d" in member or "k" in member:

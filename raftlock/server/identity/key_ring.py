@@ -6,13 +6,15 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-
-from jwt import PyJWK
+from typing import TYPE_CHECKING
 
 from raftlock.replica.access.principals import Issuer
 from raftlock.server.identity.jwks import JwksError, Keys, load_keys
 from raftlock.telemetry import logs
 from raftlock.transport.threads import in_thread
+
+if TYPE_CHECKING:
+    from jwt import PyJWK
 
 log = logging.getLogger("raftlock.node")
 

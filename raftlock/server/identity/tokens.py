@@ -6,8 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raftlock.replica.access.authorization import digest_of
-from raftlock.replica.access.principals import Issuer
+from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity.key_ring import KeyRing
 from raftlock.server.identity.verifier import KeyAwaited, Refusal, Verified, Verifier
 

@@ -1,4 +1,7 @@
-"""Decides whose a JWT is, or why it is refused. No message quotes any part of a token."""
+"""Decides whose a JWT is, or why it is refused. No message quotes any part of a token.
+
+PyJWT is imported on first use, since a gateway without issuers starts much sooner without it.
+"""
 
 import math
 import time
@@ -6,10 +9,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-import jwt
-
-from raftlock.replica.access.authorization import digest_of
-from raftlock.replica.access.principals import Issuer
+from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity.jwks import ALGORITHMS
 from raftlock.server.identity.key_ring import Key, KeyRing
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
@@ -111,6 +111,8 @@ class Verifier:
 
     def verify(self, token: str) -> Verified | Refusal | KeyAwaited:
         """Check a token's signature and claims."""
+        import jwt
+
         try:
             verdict = self._verify(token)
         except jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError:
@@ -126,6 +128,8 @@ class Verifier:
         return verdict
 
     def _verify(self, token: str) -> Verified | Refusal | KeyAwaited:
+        import jwt
+
         # What is not verified yet only selects the key, among those of the access file's issuers.
         claimed = jwt.decode_complete(token, options={"verify_signature": False})
         algorithm, key_id = claimed["header"].get("alg"), claimed["header"].get("kid")
@@ -149,6 +153,8 @@ class Verifier:
 
 
 def _checked(token: str, key: Key, issuer: Issuer) -> Verified | Refusal:
+    import jwt
+
     try:
         claims = jwt.decode(
             token,

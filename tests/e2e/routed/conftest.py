@@ -9,7 +9,7 @@ import jsonschema
 import pytest
 
 from raftlock.gateways.http.schemas import SCHEMAS
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from raftlock.transport.tls import calling
 from tests import issuer, pem
 from tests.e2e.shard_set import ShardSet

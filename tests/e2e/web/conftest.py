@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import pytest
 
 from raftlock.client import AsyncClient, Client
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from tests.e2e.conftest import Cluster
 from tests.issuer import AUDIENCE, ISSUER, Signer, jwks
 

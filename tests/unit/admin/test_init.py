@@ -12,7 +12,8 @@ from click.testing import CliRunner
 from cryptography import x509
 
 from raftlock.cli.main import main
-from raftlock.replica.access.authorization import MAY, digest_of
+from raftlock.replica.access.authorization import MAY
+from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.access_file import read_access
 
 

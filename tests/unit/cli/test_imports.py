@@ -81,6 +81,24 @@ def test_a_process_without_a_client_does_not_load_one(module, does_not_need):
     assert (module in loaded, loaded & does_not_need) == (True, set())
 
 
+def test_a_node_loads_nothing_that_only_its_gateway_needs():
+    loaded = set(imported("-c", "import raftlock.cli.commands.nodes.server, raftlock.server.main"))
+    of_gateways = {name for name in loaded if name.startswith("raftlock.gateways.")}
+
+    assert of_gateways == {"raftlock.gateways.order"}
+    assert loaded & {"httptools", "jinja2", "prometheus_client", "ngh2", "google.protobuf"} == set()
+
+
+def test_a_worker_loads_no_unused_feature():
+    """Every node starts one, and connections wait while it restarts."""
+    program = "import raftlock.server.gateway.worker, raftlock.gateways.http.server"
+    loaded = set(imported("-c", program))
+    libraries = {"jwt", "cryptography", "jinja2", "prometheus_client", "ngh2", "click"}
+    packages = {f"raftlock.{name}" for name in ("gateways.etcd", "locks", "raft", "audit")}
+
+    assert ("httptools" in loaded, loaded & (libraries | packages)) == (True, set())
+
+
 def test_every_name_of_the_client_package_is_found():
     names = raftlock.client.__all__
 

@@ -16,7 +16,7 @@ WIDTHS = (0, 127, 128, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, _MAX)
 
 USUAL: dict[Op, Message] = {
     Op.HELLO: (1, 1, 1, 1, None, None, "example"),
-    Op.LINK: (63, 1, 1, 1, None, None, "example", True),
+    Op.LINK: (63, 1, 1, 1, None, None, "example", False),
     Op.OPEN_SESSION: (2, 2, _NONCE, 10_000),
     Op.ATTACH: (3, 3, 5, _NONCE),
     Op.KEEP_ALIVE: (4, 4, 5),

@@ -9,8 +9,14 @@ import click
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, printable, warn
 from raftlock.cli.params import Text, UserPath, json_option
-from raftlock.replica.access.authorization import Access, Rights, digest_of
-from raftlock.replica.access.principals import EVERYBODY, Issuer, is_pattern, issuer_and_subject
+from raftlock.replica.access.authorization import Access, Rights
+from raftlock.replica.access.principals import (
+    EVERYBODY,
+    Issuer,
+    digest_of,
+    is_pattern,
+    issuer_and_subject,
+)
 from raftlock.replica.access.quotas import UNLIMITED, QuotaRule
 from raftlock.server.config.access_fields import problem_of_name
 from raftlock.server.config.access_file import new_key, read_access

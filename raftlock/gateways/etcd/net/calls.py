@@ -85,5 +85,5 @@ def _status_of(raised: Exception) -> RpcError:
     why = f"a call raised {type(raised).__name__}"
     logs.event(log, "gateway_failed", level=logging.ERROR, exc_info=True, why=why)
     return RpcError(
-        Code.INTERNAL, "this is a bug in raftlock; see the gateway_failed event in the node's log"
+        Code.INTERNAL, "this is a bug in raftlock; see the gateway_failed event in the log"
     )

@@ -104,9 +104,7 @@ class JsonApi:
         elif (peer is None or peer.is_loopback) and not self._hosts.allows(
             host.decode(errors="replace"), path.decode(), has_key=False
         ):
-            why = (
-                f"Host: {shown(host)} is not an allowed host name; add it to the node's http_hosts"
-            )
+            why = f"Host: {shown(host)} is not an allowed host name; add it to http_hosts"
         else:
             return
         self._refused(exchange.peer.address, "host", why)

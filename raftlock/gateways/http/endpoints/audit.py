@@ -6,7 +6,6 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlencode
 
-from raftlock.audit.query.rows import OPERATIONS
 from raftlock.gateways.callers import Caller
 from raftlock.gateways.cluster.router import Router, together
 from raftlock.gateways.http.callers import caller_of
@@ -95,6 +94,8 @@ def records_page(query: Mapping[str, str]) -> AuditRead:
         if text is not None:
             check_text(text, name, _TEXTS[name], text_up_to(_TEXTS[name]))
     operation = texts["operation"]
+    from raftlock.audit.query.rows import OPERATIONS
+
     if operation is not None and operation not in OPERATIONS:
         raise bad_field(
             "operation", f"{show(operation)} is not a known operation", ", ".join(OPERATIONS)

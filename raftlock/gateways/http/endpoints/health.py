@@ -8,7 +8,6 @@ from raftlock.gateways.callers import Caller
 from raftlock.gateways.cluster.shard import ANSWER_TIMEOUT_S
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.endpoints.locks import NO_STORE, answer
-from raftlock.gateways.http.openapi import document
 from raftlock.gateways.http.parsing import fields, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.routes import GET, Routes
@@ -43,19 +42,19 @@ class NodeHandlers:
         return report
 
     async def healthz(self, _request: Request) -> Response:
-        """GET /healthz: the node is alive and its event loop responds."""
+        """GET /healthz: the supervisor is alive and its event loop responds."""
         await self._report(HEALTH, bool)
         return answer({"status": "ok"})
 
     async def readyz(self, _request: Request) -> Response:
-        """GET /readyz: the node can serve requests, itself or through the leader, on all of its ports."""
+        """GET /readyz: requests can be served, as the supervisor judges it."""
         readiness = await self._report(READINESS, Readiness)
         if readiness.why_not:
             raise Problem("unavailable", readiness.why_not)
         return answer({"status": "ready", "leader": readiness.leader})
 
     async def statusz(self, request: Request) -> Response:
-        """GET /statusz?shard=: this node's status as JSON, or that of a node of another shard."""
+        """GET /statusz?shard=: the status of the node or the separate gateway, or of a node of another shard."""
         query = queries.query_of(request.query)
         fields.only(query, ("shard",))
         shard = queries.shard(query, self._router.count)
@@ -99,5 +98,7 @@ class NodeHandlers:
 
     async def openapi(self, request: Request) -> Response:
         """GET /api/v1/openapi.json: the description of this API."""
+        from raftlock.gateways.http.openapi import document
+
         del request
         return answer(document())

@@ -59,7 +59,7 @@ class WatchHandler:
             only = router.number_of(wanted.name)
         watch = MergedWatch(router, router.covering(wanted.name, only=only), wanted, caller)
         if self._open >= self._watches_max:
-            why = f"{self._open} watches are open on this node, which is its limit over HTTP"
+            why = f"{self._open} watches are open on {router.title}, which is its limit over HTTP"
             raise Overloaded(unknown=False, why=why, retry_after_ms=RECONNECT_MS)
         self._open += 1
         try:

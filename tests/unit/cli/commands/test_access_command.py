@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from raftlock.cli.commands.nodes.access import access_group
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.access_file import read_access
 
 

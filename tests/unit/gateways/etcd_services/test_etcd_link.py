@@ -9,7 +9,8 @@ from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.link.client import REQUEST_TIMEOUT_US
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 from raftlock.gateways.etcd.rpc import Call, Peer
-from raftlock.replica.access.authorization import Access, Rule, digest_of
+from raftlock.replica.access.authorization import Access, Rule
+from raftlock.replica.access.principals import digest_of
 from raftlock_wire import limits
 from tests.unit.gateways.etcd_services.rig import (
     CALL,

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from raftlock.cli.commands.nodes.access import access_show
 from raftlock.replica import replica as replica_module
-from raftlock.replica.access.authorization import MAY, Access, Rights, Rule, denied, digest_of
+from raftlock.replica.access.authorization import MAY, Access, Rights, Rule, denied
+from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.access_file import AccessFile, new_key, read_access
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import LOOK_EVERY_S

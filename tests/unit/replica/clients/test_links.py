@@ -130,6 +130,17 @@ def test_cluster_without_rules_accepts_only_trusted_links():
     assert Link(nodes, nodes.lead(), trusted=True).welcome[1] == Status.OK
 
 
+def test_cluster_without_rules_refuses_a_separate_gateway_that_has_some():
+    """Its operator would believe that anonymous callers are kept out."""
+    nodes = Nodes(1)
+    conn = nodes.connect(nodes.lead(), greet=False)
+    nodes.replicas[nodes.lead()].clients.local[conn].may_link = True
+
+    _, status, _, why = nodes.ask(conn, (int(Op.LINK), 1, 1, 1, None, None, "", True))
+
+    assert (status, "has no access file" in why) == (Status.FORBIDDEN, True)
+
+
 def test_link_is_closed_when_its_right_is_withdrawn(guarded, tmp_path):
     link = Link(guarded.nodes, guarded.leader, KEYS["ops"])
     written(tmp_path, RULES.replace('may = ["gateway"]', 'may = ["read"]'))

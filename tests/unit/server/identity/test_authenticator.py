@@ -8,8 +8,8 @@ from contextlib import suppress
 import pytest
 
 from raftlock.gateways.callers import InvalidCredentials, VerificationUnavailable
-from raftlock.replica.access.authorization import Access, Rule, digest_of
-from raftlock.replica.access.principals import Issuer
+from raftlock.replica.access.authorization import Access, Rule
+from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity import tokens
 from raftlock.server.identity.authenticator import AccessAuthenticator
 from raftlock.server.identity.key_ring import FILE_EVERY_S

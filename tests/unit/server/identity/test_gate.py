@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from raftlock.client.core.core import ClientSession
-from raftlock.replica.access.authorization import Access, digest_of
-from raftlock.replica.access.principals import Issuer
+from raftlock.replica.access.authorization import Access
+from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity import gate
 from raftlock.server.identity.key_ring import FILE_EVERY_S
 from raftlock.server.identity.tokens import HOLD_S

@@ -11,8 +11,7 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
-from raftlock.replica.access.authorization import digest_of
-from raftlock.replica.access.principals import Issuer
+from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity import download, key_ring, verifier
 from raftlock.server.identity.jwks import JwksError, load_keys
 from raftlock.server.identity.verifier import KeyAwaited, Verifier
