@@ -1,9 +1,8 @@
 """The first frames on a peer connection, and the rules for which callers to accept.
 
-They are a member's hello, the bootstrap of an empty node, requests for audit segments, the
-reports that shards exchange, and the links of their gateways. Peers are identified by cluster id, node
-id and incarnation, so that a node that lost its disk, and with it its vote, cannot rejoin under its
-old identity.
+They are a member's hello, the bootstrap of an empty node, requests for audit segments, and
+the reports that shards exchange. Peers are identified by cluster id, node id and incarnation, so that
+a node that lost its disk, and with it its vote, cannot rejoin under its old identity.
 """
 
 from typing import Any, NamedTuple
@@ -33,8 +32,6 @@ PLEDGE_ASK = 74
 PLEDGE_TELL = 75
 SHARD_ASK = 76
 SHARD_TELL = 77
-ROUTE_ASK = 80
-ROUTE_ANSWER = 81
 AUDIT_BLOCK_ASK = 90
 ARRAY_MAX = 16
 """The longest array in a first frame.
@@ -140,19 +137,6 @@ class ShardTell(NamedTuple):
     report: bytes
 
 
-class RouteAsk(NamedTuple):
-    """[80, cluster_id, set_id]: a gateway of another shard wants to attach its callers to this cluster."""
-
-    cluster_id: str
-    set_id: str
-
-
-class RouteAnswer(NamedTuple):
-    """[81, why]. If `why` is empty, the frames of `upgrade.channels` follow."""
-
-    why: str
-
-
 class BootstrapDone(NamedTuple):
     """[69, ok, why]"""
 
@@ -248,8 +232,6 @@ type FirstFrame = (
     | PledgeTell
     | ShardAsk
     | ShardTell
-    | RouteAsk
-    | RouteAnswer
     | None
 )
 _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
@@ -267,8 +249,6 @@ _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
     PLEDGE_TELL: (PledgeTell, (str, str, int)),
     SHARD_ASK: (ShardAsk, (bytes,)),
     SHARD_TELL: (ShardTell, (bytes,)),
-    ROUTE_ASK: (RouteAsk, (str, str)),
-    ROUTE_ANSWER: (RouteAnswer, (str,)),
 }
 _FOUNDING = (PeerHello, BootstrapSet)
 _TRAILING_DEFAULTS: dict[type[Any], tuple[Any, ...]] = {
@@ -372,18 +352,6 @@ def judge_ask(ask: AuditRequest, callee: Callee) -> Refusal | None:
         is_valid = 0 < ask.first < _INDEX_END and 0 <= ask.number < _SIZE_END
     if not (is_valid and 0 <= ask.offset < _SIZE_END):
         return Refusal("bad_frame", "the requested audit segment range is invalid")
-    return None
-
-
-def judge_route(ask: RouteAsk, *, cluster_id: str, set_id: str) -> Refusal | None:
-    """Return why a gateway's link is rejected, or None. Only the shards of this node's set may have one."""
-    if not set_id:
-        return Refusal("cluster_id", "this node belongs to no set of shards")
-    if ask.set_id != set_id:
-        return Refusal("cluster_id", f"set id mismatch: got {ask.set_id!r:.80}, expected {set_id}")
-    if ask.cluster_id != cluster_id:
-        why = f"cluster id mismatch: got {ask.cluster_id!r:.80}, expected {cluster_id}"
-        return Refusal("cluster_id", why)
     return None
 
 

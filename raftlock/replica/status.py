@@ -118,6 +118,7 @@ class ReplicaStatus:
             "voters": len(raft.membership.voters),
             "voters_up": self._voters_up(),
             "election_min_ms": config.election_min_us // 1_000,
+            "state_machine_version": table.version,
             **({"audit_index": replica.recorder.recorded_index} if replica.recorder.on else {}),
             **{name: value for name, value in optional.items() if value},
             **shard,

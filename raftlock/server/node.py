@@ -94,7 +94,7 @@ class Node:
         self._shards: ShardExchange | None = None
         self._identifier = Identifier(self.certificates.to_members, self.wake)
         self._client_listener = ClientListener(self)
-        self._links = InboundLinks(self)
+        self.old_gateways = InboundLinks(self, self._peers.complain)
         self.meter = Meter()
         self._elections = Elections()
         self._membership: Membership | None = None
@@ -172,7 +172,7 @@ class Node:
                 self.shipping.stop()
             await self._peers.stop()
             self._peer_listener.close()
-            self._links.close()
+            self.old_gateways.close()
             if self._disk is not None and self._failure is None:
                 self._disk.stop()
             if self.audit_threads is not None:
@@ -501,12 +501,6 @@ class Node:
     def link_asked(self, connection: Connection, hello: bytes) -> None:
         """Take over a peer connection on which the gateway of another shard's node opens a link."""
         self._client_listener.from_member(connection, hello)
-
-    def route_asked(
-        self, connection: Connection, ask: handshake.RouteAsk
-    ) -> handshake.Refusal | None:
-        """Answer the gateway of another shard, and take over its connection unless it is refused."""
-        return self._links.accept(connection, ask)
 
     def member_tls(self) -> ssl.SSLContext | None:
         """Return the context for connecting to a peer port."""

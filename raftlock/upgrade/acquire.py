@@ -5,15 +5,23 @@ from raftlock.client.core.retry import Call, Request
 from raftlock.gateways.core.keyed import KeyedAcquire
 from raftlock_wire.answers import (
     Answer,
+    BadRequest,
     Granted,
     Overloaded,
     Queued,
     SessionExpired,
     SessionOpened,
 )
+from raftlock_wire.link import Sender
 from raftlock_wire.messages import Op
 
 SESSION_TTL_MS = 60_000
+
+
+class _Alone(Sender):
+    """A sender that shares its channel to an old node with nobody, since a channel can attach only so many sessions."""
+
+    __hash__ = object.__hash__
 
 
 class TwoStepAcquire(KeyedAcquire):
@@ -30,13 +38,19 @@ class TwoStepAcquire(KeyedAcquire):
 
     def _answered(self, call: Call, answer: Answer, sent_us: int) -> bool:
         step, lacks = self._step, isinstance(answer, Overloaded) and answer.reason == "version"
+        bad_field = answer.field if isinstance(answer, BadRequest) else ""
         if step is Op.ACQUIRE_KEYED:
-            if lacks:
+            # A node of 0.2.0 does not know the code.
+            if lacks or bad_field == "code":
+                self.sender = call.sender = _Alone(*self.sender)
                 return self._go_to(Op.OPEN_SESSION, call, answer)
         elif isinstance(answer, SessionOpened):
             self._unfollow()
             self.session.session_id = answer.session
             return self._go_to(Op.ACQUIRE, call, answer)
+        elif bad_field == "session":
+            # The channel to an old node is new. Opening the session again attaches it.
+            return self._go_to(Op.OPEN_SESSION, call, answer)
         elif lacks:
             self._step = Op.ACQUIRE_KEYED
         elif isinstance(answer, SessionExpired):

@@ -1,7 +1,7 @@
-"""The messages between a gateway and a node of another shard, after the handshake on that node's peer port.
+"""The messages between a gateway and a node of another shard, on that node's peer port.
 
 One link carries a channel for each caller. A socket for each would cost a TLS handshake for every new HTTP connection and
-every idempotency key, and as many descriptors as callers times shards. A frame is an array of messages.
+every idempotency key, and as many descriptors as callers times shards. After the handshake, a frame is an array of messages.
 """
 
 import asyncio
@@ -33,6 +33,19 @@ class Health(IntEnum):
 
 class _Message(msgspec.Struct, array_like=True, gc=False):
     pass
+
+
+class RouteAsk(_Message, tag=80, forbid_unknown_fields=True):
+    """The first frame: a gateway of another shard wants to attach its callers to this cluster."""
+
+    cluster_id: str
+    set_id: str
+
+
+class RouteAnswer(_Message, tag=81):
+    """The first frame in return. The link is accepted if `why` is empty."""
+
+    why: str
 
 
 class Open(_Message, tag=0):
@@ -72,13 +85,12 @@ class Beat(_Message, tag=4):
 type Message = Open | Data | Close | Named | Beat
 
 _ENCODER = msgspec.msgpack.Encoder()
-_DECODER = msgspec.msgpack.Decoder(list[Message])
 
 
-def decode(payload: bytes) -> list[Message]:
-    """Return the messages of a frame, or raise BadFrame."""
+def decode[T](payload: bytes, shape: type[T]) -> T:
+    """Return the contents of a frame, or raise BadFrame."""
     try:
-        return _DECODER.decode(payload)
+        return msgspec.msgpack.decode(payload, type=shape)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise BadFrame(f"not a frame of a link between shards: {error}") from None
 

@@ -1,10 +1,10 @@
 """Serves the HTTP gateways of other shards' nodes that run 0.2.0. Each channel becomes an ordinary client of this node."""
 
 import asyncio
+from collections.abc import Callable
 from itertools import islice
 from typing import Protocol
 
-from raftlock.replica import handshake
 from raftlock.replica.clients.connections import goodbye
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.transport.connections import Connection
@@ -14,6 +14,7 @@ from raftlock.upgrade import channels as link
 from raftlock.upgrade.channels import Batcher, Beat, Close, Data, Health, Named, Open
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import FRAME_SIZE_MAX, PEER_FRAME_SIZE_MAX
+from raftlock_wire.own import pack_own
 
 FRAMES_WHILE_PAUSED_MAX = 16
 """One channel cannot pause the link. A gateway sends it one request at a time, so only retries come on top."""
@@ -94,27 +95,47 @@ class Channel:
 class InboundLinks:
     """The links that this node has accepted."""
 
-    def __init__(self, node: LinkHost) -> None:
+    def __init__(self, node: LinkHost, complain: Callable[[str, str, str, str], None]) -> None:
+        """`complain` counts and logs a connection that the peer port refuses."""
         self.node = node
+        self._complain = complain
         self.links: set[InboundLink] = set()
         self.channel_count = 0
 
-    def accept(self, connection: Connection, ask: handshake.RouteAsk) -> handshake.Refusal | None:
-        """Answer the first frame of a link, and take over its connection unless it is refused."""
-        node = self.node
-        placement = node.replica.placement if node.replica else None
-        set_id = placement.set_id if placement else ""
-        refusal = handshake.judge_route(ask, cluster_id=node.cluster_id, set_id=set_id)
-        if refusal is None and node.client_count >= node.clients_max:
-            refusal = handshake.Refusal("limit", "this node has no room for another connection")
-        connection.send(handshake.encode(handshake.RouteAnswer(refusal.why if refusal else "")))
-        if refusal is None:
+    def take(self, connection: Connection, payload: bytes) -> bool:
+        """Return whether a first frame on the peer port asks for a link. If so, accept or close its connection."""
+        try:
+            ask = link.decode(payload, link.RouteAsk)
+        except BadFrame:
+            return False
+        reason, why = self._refusal(ask)
+        connection.send(pack_own(link.RouteAnswer(why)))
+        if why:
+            self._complain("peer_refused", connection.address, reason, why)
+            connection.close()
+        else:
             connection.hand_over(
                 InboundLink(self, connection),
                 frame_size_max=PEER_FRAME_SIZE_MAX,
                 close_backlog_size=link.BACKLOG_SIZE_MAX,
             )
-        return refusal
+        return True
+
+    def _refusal(self, ask: link.RouteAsk) -> tuple[str, str]:
+        """Return a metric label and a message, or two empty strings. Only the shards of this node's set may have a link."""
+        node = self.node
+        placement = node.replica.placement if node.replica else None
+        if placement is None or not placement.set_id:
+            return "cluster_id", "this node belongs to no set of shards"
+        for kind, got, expected in (
+            ("set", ask.set_id, placement.set_id),
+            ("cluster", ask.cluster_id, node.cluster_id),
+        ):
+            if got != expected:
+                return "cluster_id", f"{kind} id mismatch: got {got!r:.80}, expected {expected}"
+        if node.client_count >= node.clients_max:
+            return "limit", "this node has no room for another connection"
+        return "", ""
 
     def close(self) -> None:
         """Send what is queued, and close all links."""
@@ -155,7 +176,7 @@ class InboundLink:
     def received(self, connection: Connection, payload: bytes) -> None:
         """Handle a frame."""
         try:
-            messages = link.decode(payload)
+            messages = link.decode(payload, list[link.Message])
         except BadFrame as error:
             self._drop(connection, "bad_frame", str(error))
             return

@@ -118,7 +118,9 @@ PURE = [
     "raftlock/audit/segments",
     "raftlock/telemetry",
     "raftlock/planning",
+    "raftlock/upgrade/acquire.py",
     "raftlock/upgrade/forwarding.py",
+    "raftlock/upgrade/sessions.py",
 ]
 ADAPTERS = {
     "storage/disk_os.py",

@@ -53,9 +53,11 @@ class LinkConnector(Connector):
         self, received: Callable[[bytes], None], key: str | None, cluster_id: str | None
     ) -> LinkConnection:
         """Return a link that is not open yet."""
+        return LinkConnection(received, self._greeting(key, cluster_id))
+
+    def _greeting(self, key: str | None, cluster_id: str | None) -> OpenLink:
         versions = PROTOCOL_VERSION, PROTOCOL_VERSION
-        greeting = OpenLink(HELLO_ID, *versions, cluster_id, key, "gateway", self._authenticates)
-        return LinkConnection(received, greeting)
+        return OpenLink(HELLO_ID, *versions, cluster_id, key, "gateway", self._authenticates)
 
     async def open(self, wire: Connection, endpoint: str, dialer: Dialer) -> None:
         """Connect with the current certificates."""

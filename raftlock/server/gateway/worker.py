@@ -35,6 +35,7 @@ from raftlock.server.runtime.rlimit import gateway_connections_max, raise_file_l
 from raftlock.telemetry import logs
 from raftlock.telemetry.samples import Samples, series_of
 from raftlock.transport.hosts import Networks
+from raftlock.upgrade.outbound import MixedConnector
 
 log = logging.getLogger("raftlock.gateway")
 
@@ -96,7 +97,7 @@ class Worker:
         tls, authenticates = self._certificates.to_members, bool(self._order.access)
         if self._order.is_separate:
             return LinkConnector(tls, authenticates=authenticates)
-        return NodeConnector(
+        return (MixedConnector if self._order.shard_count > 1 else NodeConnector)(
             tls,
             authenticates=authenticates,
             own_cluster_id=self._supervisor.cluster_id,

@@ -13,6 +13,7 @@ from raftlock.server.net.peers import SILENT, UNREAD, Peers, PeersHost
 from raftlock.storage import StorageError
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
+from raftlock.upgrade.inbound import InboundLinks
 from raftlock_wire import limits
 from raftlock_wire.codec import array_header, pack
 from raftlock_wire.errors import BadFrame, FrameTooLarge
@@ -31,6 +32,8 @@ CLAIMED_S = 5.0
 class PeerPortHost(PeersHost, Protocol):
     """What the peer port needs from the node."""
 
+    old_gateways: InboundLinks
+
     def peer_frame(self, connection: Connection, peer: NodeId, payload: bytes) -> None:
         """Handle a member's frame."""
 
@@ -48,11 +51,6 @@ class PeerPortHost(PeersHost, Protocol):
 
     def link_asked(self, connection: Connection, hello: bytes) -> None:
         """Take over a connection on which the gateway of another shard's node opens a link."""
-
-    def route_asked(
-        self, connection: Connection, ask: handshake.RouteAsk
-    ) -> handshake.Refusal | None:
-        """Answer the gateway of another shard, and take over its connection unless it is refused."""
 
 
 class PeerListener:
@@ -118,6 +116,9 @@ class PeerListener:
             self._open.pop(connection, None)
             self._node.link_asked(connection, payload)
             return
+        if self._node.old_gateways.take(connection, payload):
+            self._open.pop(connection, None)
+            return
         try:
             message = handshake.decode(payload)
         except BadFrame as error:
@@ -138,8 +139,6 @@ class PeerListener:
                 self._audit_asked(connection, message)
             case handshake.ShardAsk():
                 self._shard_asked(connection, message)
-            case handshake.RouteAsk():
-                self._route_asked(connection, message)
             case _:
                 self._reject(connection, "bad_frame", "the first frame is not a handshake request")
 
@@ -233,13 +232,6 @@ class PeerListener:
             connection.send(handshake.encode(self._node.shard_asked(ask)))
         except BadFrame as error:
             self._reject(connection, "bad_frame", str(error))
-
-    def _route_asked(self, connection: Connection, ask: handshake.RouteAsk) -> None:
-        if (refusal := self._node.route_asked(connection, ask)) is None:
-            self._open.pop(connection, None)
-        else:
-            self._peers.complain("peer_refused", connection.address, *refusal)
-            connection.close()
 
     def _accept(self, connection: Connection, hello: handshake.PeerHello) -> None:
         store, replica = self._store, self._node.replica

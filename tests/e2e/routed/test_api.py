@@ -6,11 +6,11 @@ from itertools import chain
 
 import pytest
 
-from raftlock.replica import handshake
-from raftlock.server.net.asking import NoAnswer, conversation
-from raftlock.transport.dialer import Dialer
+from raftlock.client.net.connection import framed
+from raftlock.transport.blocking import connect, receive
+from raftlock.upgrade.channels import RouteAnswer, RouteAsk, decode
 from raftlock_wire.shards import shard_of
-from tests.e2e.routed.conftest import until
+from tests.e2e.routed.conftest import HANG_S, until
 from tests.e2e.web.conftest import KEYS
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("routed")]
@@ -205,16 +205,17 @@ async def test_status_shows_the_shard_that_is_asked_for(shards, via):
         assert (status["shard"], status["members"][0]["peer_address"]) == (number, shard.peer(1))
 
 
-async def test_a_link_needs_a_members_certificate_and_the_right_ids(shards):
+def test_an_old_gateway_needs_a_members_certificate_and_the_right_ids(shards):
     shard = shards.shards[1]
-    status = await asyncio.to_thread(shard.status, 1)
+    status = shard.status(1)
 
-    async def why(tls, *ids):
-        async with conversation(Dialer(), shard.peer(1), tls) as node:
-            return (await node.ask(handshake.RouteAsk(*ids), handshake.RouteAnswer)).why
+    def why(tls, *ids):
+        with connect(shard.peer(1), tls=tls, timeout_s=HANG_S) as sock:
+            sock.sendall(framed(RouteAsk(*ids)))
+            return decode(receive(sock, int.from_bytes(receive(sock, 4))), RouteAnswer).why
 
-    assert await why(shard.tls, status.cluster_id, status.set_id) == ""
-    assert "cluster id mismatch" in await why(shard.tls, "other", status.set_id)
-    assert "set id mismatch" in await why(shard.tls, status.cluster_id, "other")
-    with pytest.raises(NoAnswer):
-        await why(shards.carol, status.cluster_id, status.set_id)
+    assert why(shard.tls, status.cluster_id, status.set_id) == ""
+    assert "cluster id mismatch" in why(shard.tls, "other", status.set_id)
+    assert "set id mismatch" in why(shard.tls, status.cluster_id, "other")
+    with pytest.raises(OSError):
+        why(shards.carol, status.cluster_id, status.set_id)

@@ -326,8 +326,6 @@ def _first_seeds() -> list[bytes]:
             handshake.BootstrapDone(True, ""),
             handshake.ShardAsk(b"report"),
             handshake.ShardTell(b""),
-            handshake.RouteAsk(cluster, cluster),
-            handshake.RouteAnswer(""),
             handshake.AuditAsk(NodeId(1), "1" * 32, NodeId(2), cluster, 0, 7, 0),
             handshake.AuditBlockAsk(NodeId(1), "1" * 32, NodeId(2), cluster, 7, 1, 0),
             handshake.AuditPart(1, 300, b"RLAUDIT1"),
