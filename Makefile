@@ -12,7 +12,7 @@ SHIP_STAMP := $(VENV)/.set-up-to-ship
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse lint bench bench-gateway etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-gateway etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -94,6 +94,9 @@ chaos: $(STAMP) ## Inject faults into a real cluster and check its history (SEED
 
 abuse: $(STAMP) ## Check that normal clients are served beside malformed input and floods
 	@exec $(BIN)/python jepsen-style abuse
+
+upgrade-test: $(STAMP) ## Upgrade from 0.2.0 behind HAProxy under load (needs git's history, or RAFTLOCK_TEST_OLD_SOURCE=CHECKOUT)
+	@$(BIN)/pytest --quiet -rsP tests/upgrade
 
 lint: $(STAMP) ## Check style and types
 	@$(BIN)/ruff check .

@@ -21,6 +21,8 @@ SLOW_FOLDERS = {Path(__file__).parent / name for name in ("e2e", "balancer", "et
 
 # `make helm-test` runs these. They need a Kubernetes control plane and a container engine.
 collect_ignore = ["helm"]
+# `make upgrade-test` runs these. They need the previous release.
+collect_ignore += ["upgrade"]
 
 # Property tests build many lock tables. At the default threshold, collecting takes a third of their time.
 gc.set_threshold(50_000)

@@ -17,6 +17,10 @@ from tests.pem import Signer
 from tests.tools import unavailable
 
 SHIPPED = (Path(__file__).parents[2] / "deploy" / "haproxy.cfg").read_text()
+_MANUAL = (Path(__file__).parents[2] / "docs" / "load-balancers.md").read_text()
+(_ENDING,) = re.findall(r"^```text\n(    server .*?)^```", _MANUAL, re.M | re.S)
+SHARDED = SHIPPED[: SHIPPED.index("    server ")] + _ENDING
+"""For two shards, as the manual says."""
 HOST = "127.0.0.1"
 """The address that HAProxy connects from. Callers use other loopback addresses."""
 
@@ -91,9 +95,10 @@ class HaProxy:
     def log(self) -> str:
         return (self._folder / "log").read_text()
 
-    def is_up(self, node_id: int) -> bool:
+    def is_up(self, node_id: int, shard: int | None = None) -> bool:
         """Return whether a node is in rotation."""
-        return re.findall(rf"http/node{node_id} is (UP|DOWN)", self.log())[-1:] != ["DOWN"]
+        name = f"node{node_id}" if shard is None else f"s{shard}n{node_id}"
+        return re.findall(rf"http/{name} is (UP|DOWN)", self.log())[-1:] != ["DOWN"]
 
     def http(self, source: str = "127.0.0.7") -> Http:
         return Http(self.http_port, self.tls, source)

@@ -1,20 +1,16 @@
 """A set of two shards behind HAProxy, configured as docs/load-balancers.md says."""
 
-import re
 from contextlib import closing
 
 import pytest
 
-from deploy.engine import ROOT
 from raftlock.client import Client
 from tests.balancer.conftest import settings
-from tests.balancer.haproxy import SHIPPED, HaProxy
+from tests.balancer.haproxy import SHARDED, HaProxy
 from tests.e2e.node import wait_until
 from tests.e2e.shard_set import ShardSet
 
 pytestmark = pytest.mark.e2e
-
-MANUAL = (ROOT / "docs/load-balancers.md").read_text()
 
 
 def test_both_shards_serve_through_the_balancer_and_one_outlives_the_other(tmp_path, signer):
@@ -23,12 +19,10 @@ def test_both_shards_serve_through_the_balancer_and_one_outlives_the_other(tmp_p
     for shard in shards.shards:
         shard.environment[1] |= settings(signer, 1)
         shard.tls = signer.caller("operator")
-    (ending,) = re.findall(r"^```text\n(    server .*?)^```", MANUAL, re.M | re.S)
-    config = SHIPPED[: SHIPPED.index("    server ")] + ending
     try:
         shards.start_all()
         with (
-            HaProxy(first, signer, config, [second]) as proxy,
+            HaProxy(first, signer, SHARDED, [second]) as proxy,
             Client(proxy.endpoints[::-1], tls=proxy.tls, request_timeout=60) as client,
         ):
             # New connections go to each node in turn, so each gets names of both shards.
