@@ -105,12 +105,13 @@ class PeerConnection(LinkConnection):
             raise Unavailable("it has not been upgraded")
         else:
             self.step = self._route_answered
-            self._transport.write(framed(RouteAsk(self.cluster_id, self._set_id)))
+            self._transport.write(frame(pack_own(RouteAsk(self.cluster_id, self._set_id))))
 
     def _route_answered(self, payload: bytes) -> None:
         if why := channels.decode(payload, RouteAnswer).why:
             raise Unavailable(why)
-        self.step, opening = self._carried, []
+        self.step = self._carried
+        opening: list[Message] = []
         self._callers[None] = self._open(_NOBODY, opening)
         super().send(opening)
 

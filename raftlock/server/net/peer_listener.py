@@ -116,13 +116,13 @@ class PeerListener:
             self._open.pop(connection, None)
             self._node.link_asked(connection, payload)
             return
-        if self._node.old_gateways.take(connection, payload):
-            self._open.pop(connection, None)
-            return
         try:
             message = handshake.decode(payload)
         except BadFrame as error:
-            self._reject(connection, "bad_frame", str(error))
+            if self._node.old_gateways.take(connection, payload):
+                self._open.pop(connection, None)
+            else:
+                self._reject(connection, "bad_frame", str(error))
             return
         match message:
             case None:
