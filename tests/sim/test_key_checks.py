@@ -72,6 +72,13 @@ def test_a_lease_may_end_only_after_its_client_has_given_it_up():
         run.apply(RevokeLease(6, 2))
 
 
+def test_an_etcd_lock_is_not_held_without_its_key():
+    run = Run()
+
+    with pytest.raises(Violation, match="never early: b'gone' was deleted"):
+        run.keys.holds(b"a", 103, run.reliance(1), b"gone")
+
+
 def test_an_etcd_lock_has_one_holder_at_a_time_and_its_revision_grows():
     run = Run()
     first, second = run.reliance(1), run.reliance(2)

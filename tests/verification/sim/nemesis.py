@@ -531,6 +531,7 @@ class Nemesis:
                 node.resume()
             elif node.store is not None and not node.up:
                 node.start()
-        for client in (*cluster.clients, *cluster.gateways):
-            if client.paused:
-                client.resume()
+        processes: list[SimProcess[Any]] = [*cluster.clients, *cluster.gateways]
+        for process in processes:
+            if process.paused:
+                process.resume()

@@ -7,6 +7,7 @@ bugs.
 import time
 import traceback
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -85,7 +86,7 @@ def run_seed(
                 f"seed {seed} {profile}: {setup.nodes} nodes, {len(setup.client_rates)} clients, {bounds}"
             )
             cluster = SimCluster(world, setup)
-            with watching(cluster):
+            with closing(cluster), watching(cluster):
                 nemesis = Nemesis(cluster, schedule)
                 _phases(cluster, nemesis)
     except Violation as error:

@@ -100,7 +100,7 @@ class SimCluster:
             HttpCaller(world, self.gateways, self.monitor, next(numbers), workload.claims)
             for workload in workloads[: setup.http_callers]
         ]
-        loop = SimLoop(lambda: world.now_us, world.after)
+        self._loop = loop = SimLoop(lambda: world.now_us, world.after)
         self.calling = [loop.create_task(caller.run()) for caller in self.callers]
         self.key_workload: KeyWorkload | None = None
         if setup.etcd:
@@ -109,6 +109,11 @@ class SimCluster:
             )
         if self.mixed is not None:
             self.mixed.start()
+
+    def close(self) -> None:
+        """End the coroutines of callers and gateways."""
+        for loop in (self._loop, *(gateway.worker.loop for gateway in self.gateways)):
+            loop.close()
 
     def _bootstrap(self) -> None:
         stores = {i: node.open() for i, node in self.nodes.items() if i <= self.setup.nodes}

@@ -139,7 +139,7 @@ class SimGateway(SimProcess[LinkSession]):
             worker.calls[answer] = None
             task = worker.loop.create_task(self._serve(worker, handle, answer))
             task.add_done_callback(lambda _: worker.calls.pop(answer))
-            answer.add_done_callback(lambda _: answer.cancelled() and self._hang_up(worker, task))
+            answer.add_done_callback(partial(self._hang_up, worker, task))
 
         world.at(arrival_us, arrive)
         return answer
@@ -153,10 +153,16 @@ class SimGateway(SimProcess[LinkSession]):
             self._reply(answer, answer.set_exception, error)
 
     def _reply(self, answer: asyncio.Future[Any], settle: Callable[[Any], None], what: Any) -> None:
-        self._world.after(self.rng.randint(50, 1_000), lambda: answer.done() or settle(what))
+        self._world.after(
+            self.rng.randint(50, 1_000), lambda: None if answer.done() else settle(what)
+        )
 
-    def _hang_up(self, worker: Worker, task: asyncio.Task[None]) -> None:
-        """Cancel a handler soon, or after the frame that may answer it and before it has seen that."""
+    def _hang_up(
+        self, worker: Worker, task: asyncio.Task[None], answer: asyncio.Future[Any]
+    ) -> None:
+        """Cancel an abandoned handler soon, or after the frame that may answer it and before it has seen that."""
+        if not answer.cancelled():
+            return
         delay_us = self.rng.randint(50, self.rng.choice((2_000, 2_000, 200_000)))
         if self.rng.random() < 0.3:
             worker.with_next_frame.append(task.cancel)

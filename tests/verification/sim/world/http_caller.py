@@ -24,6 +24,8 @@ HANG_UP_CHANCE = 0.25
 PATIENCE_S = (0.001, 0.005, 0.05, 0.7)
 """The ranges of the time after which a caller hangs up or repeats its key."""
 REQUESTS_PER_KEY_MAX = 4
+FORGOTTEN_S = 4.6
+"""Longer than a key is remembered, with the bounds of a run."""
 
 
 class HttpCaller:
@@ -101,7 +103,8 @@ class HttpCaller:
                 if rng.random() < 0.7:
                     lease = request.result()
                     break
-                await asyncio.sleep(self._patience_s())
+                is_forgotten = rng.random() < 0.15
+                await asyncio.sleep(FORGOTTEN_S if is_forgotten else self._patience_s())
             elif request.done() and isinstance(request.exception(), Contended):
                 break
             elif rng.random() < 0.5:

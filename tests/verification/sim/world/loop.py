@@ -5,13 +5,19 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 ITERATION_US = 20
 """The delay before ready callbacks run. Other input, such as a cancellation, may come first."""
 
+# For a type checker, the base class would require every method that does I/O.
+if TYPE_CHECKING:
+    _Loop = asyncio.BaseEventLoop
+else:
+    _Loop = asyncio.AbstractEventLoop
 
-class SimLoop(asyncio.AbstractEventLoop):
+
+class SimLoop(_Loop):
     """Has timers, futures and tasks, and no I/O. An exception that nothing catches ends the run."""
 
     def __init__(
@@ -81,7 +87,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 
-    def create_task[T](self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override]
+    def create_task[T](self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
         task = asyncio.Task(coro, loop=self, **options)
         self._tasks[task] = None
         task.add_done_callback(self._finished)

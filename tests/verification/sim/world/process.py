@@ -76,7 +76,7 @@ class SimProcess[Core: ClientSession](ABC):
         self._timer_us = 0
         self.paused = False
         self.dead = False
-        self._postponed: list[Callable[[], None]] = []
+        self._postponed: list[Callable[[], object]] = []
         self._world.after(self.rng.randint(0, 200_000), self._connect)
 
     @abstractmethod
@@ -216,7 +216,7 @@ class SimProcess[Core: ClientSession](ABC):
 
     # Faults
 
-    def _when_running(self, action: Callable[[], None]) -> None:
+    def _when_running(self, action: Callable[[], object]) -> None:
         if self.paused:
             self._postponed.append(action)
         elif not self.dead:
