@@ -6,6 +6,8 @@ import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Protocol
 
+from msgspec.structs import astuple
+
 from chaos.history import Recorder, deadline_ns
 from raftlock.client import (
     AcquireResult,
@@ -22,18 +24,25 @@ from raftlock.client import (
     RaftlockError,
     Unavailable,
 )
+from raftlock.client.locking.acquiring import Acquirer
 
 _LIMITS = {"exclusive": 1, "shared": 0}
+
+
+class _CountingAcquirer(Acquirer):
+    keys: int = 0
+
+    async def _once(self, *arguments: Any, **options: Any) -> AcquireResult:
+        self.keys += 1
+        return await super()._once(*arguments, **options)
 
 
 class CountingClient(AsyncClient):
     """Counts the keys under which it asks: an acquire takes a new one when it has lost its session, or an offer."""
 
-    keys = 0
-
-    async def _acquire_once(self, *arguments: Any, **options: Any) -> AcquireResult:
-        self.keys += 1
-        return await super()._acquire_once(*arguments, **options)
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._acquirer = self.counted = _CountingAcquirer(*astuple(self._acquirer))
 
 
 class Held(Protocol):
@@ -100,7 +109,7 @@ class Calls:
         try:
             result = await client.try_acquire(list(claims), ttl=ttl, wait=wait)
         except RaftlockError as error:
-            self.failed("acquire", error, keys=client.keys)
+            self.failed("acquire", error, keys=client.counted.keys)
             return None
         if isinstance(result, Lock):
             self._granted(client, result)
@@ -129,7 +138,7 @@ class Calls:
                 self._refused(client, refusal)
                 raise
             except RaftlockError as error:
-                self.failed("acquire", error, keys=client.keys)
+                self.failed("acquire", error, keys=client.counted.keys)
                 raise
             self._granted(client, lock)
             try:
@@ -144,7 +153,7 @@ class Calls:
         try:
             yield
         except asyncio.CancelledError:
-            self.end(f, "info", {"status": "UNKNOWN", "keys": client.keys})
+            self.end(f, "info", {"status": "UNKNOWN", "keys": client.counted.keys})
             raise
 
     def _begin_acquire(
@@ -164,11 +173,11 @@ class Calls:
         if len(claims) > 1 or claims[0].kind != "exclusive":
             value["claims"] = [[c.resource, c.weight, _LIMITS.get(c.kind, c.limit)] for c in claims]
         self.begin("acquire", value)
-        client.keys = 0
+        client.counted.keys = 0
 
     def _granted(self, client: CountingClient, lock: Lock) -> None:
         value = {"status": "OK", "token": lock.token, "deadline_ns": deadline_ns(lock)}
-        self.end("acquire", "ok", value | {"keys": client.keys})
+        self.end("acquire", "ok", value | {"keys": client.counted.keys})
 
     def _refused(self, client: CountingClient, refusal: AcquireResult | NotAcquired) -> None:
         token = refusal.token if isinstance(refusal, NotAcquired) else refusal.holder_token
@@ -176,7 +185,7 @@ class Calls:
             "status": refusal.status.name,
             "resource": refusal.resource,
             "holder_token": token,
-            "keys": client.keys,
+            "keys": client.counted.keys,
         }
         if isinstance(refusal, Deadlock):
             value["cycle"] = refusal.cycle

@@ -9,7 +9,16 @@ from typing import Any
 from chaos.beliefs import grants, no_two_believe
 from chaos.etcd import checks as etcd
 from chaos.history import merged
-from chaos.workloads import election, exclusive, nested, readers, semaphore, streams, transfers
+from chaos.workloads import (
+    election,
+    exclusive,
+    http_callers,
+    nested,
+    readers,
+    semaphore,
+    streams,
+    transfers,
+)
 from chaos.workloads.base import Records, Tried
 from tests.verification.linearizability import Limits, Operation, Outcome, check_history, operations
 
@@ -23,6 +32,7 @@ WORKLOADS = {
     "deadlocks are real": nested.judge,
     "one leader, seen in order": election.judge,
     "watches agree": streams.judge,
+    "a key has one token": http_callers.judge,
     "etcd locks exclude": etcd.locks,
     "etcd counters are exact": etcd.counters,
     "etcd watches miss nothing": etcd.watches,

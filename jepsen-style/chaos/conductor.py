@@ -12,6 +12,7 @@ from typing import Any
 
 from chaos import large_table, shards
 from chaos.checks import Check, all_checks
+from chaos.gateways import SeparateGateway
 from chaos.history import merged
 from chaos.nemesis import Nemesis, Strike, schedule
 from chaos.network import Network, die_with_parent
@@ -63,13 +64,15 @@ class Conductor:
             options.folder,
             planted=options.planted,
             snapshot_log_size=log_size,
-            gateways=True,
+            etcd=True,
             shards=options.shards,
         )
         self._processes: dict[subprocess.Popen[bytes], Path] = {}
         """Each with its log."""
         self._statuses = options.folder / "statuses.jsonl"
-        self._nemesis = Nemesis(self._network, self._nodes, partial(last_leader, self._statuses))
+        self._gateway = SeparateGateway(self._nodes)
+        leader = partial(last_leader, self._statuses)
+        self._nemesis = Nemesis(self._network, self._nodes, leader, self._gateway)
         self._faults: list[Fault] = []
         self._outages: list[shards.Outage] = []
 
@@ -81,6 +84,7 @@ class Conductor:
             self._nodes.make_disks()
             self._nodes.bootstrap()
             asyncio.run(self._serves())
+            self._gateway.heal()
             if options.large_table:
                 asyncio.run(large_table.fill(self._nodes.endpoints, options.folder))
             names = [n for n in self._nemesis.names if not options.only or n in options.only]
@@ -99,10 +103,11 @@ class Conductor:
             for process in self._processes:
                 process.kill()
                 process.wait()
+            self._gateway.stop()
             self._nodes.stop()
             self._network.down()
         problems = [*self._nodes.unexpected, *self._nodes.bad_words(), *self._nemesis.findings]
-        return self._judge([*problems, *lost], afterwards, more)
+        return self._judge([*problems, *self._gateway.problems, *lost], afterwards, more)
 
     # workers
 
@@ -127,14 +132,16 @@ class Conductor:
         self._spawn("-m", "chaos.observer", "--endpoints", endpoints, "--file", str(self._statuses))
         timed = ("--folder", str(options.folder), "--seconds", str(seconds))
         common = ("--endpoints", endpoints, *timed)
+        places = [self._gateway.addresses, *map(self._network.addresses, self._nodes.ids)]
         workers = [
             self._spawn(
                 *self._program, *common, "--seed", str(options.seed), "--name", f"w{number}",
                 "--clients", str(options.clients), "--raw", "3", "--shards", str(options.shards),
+                "--http", ",".join(place.http for place in places),
             )
             for number in range(options.workers)
         ]  # fmt: skip
-        gateways = ",".join(self._network.addresses(n).etcd for n in self._nodes.shards[0])
+        gateways = ",".join(place.etcd for place in places[: 1 + options.nodes])
         etcd = ("--endpoints", gateways, "--seed", str(options.seed), *timed)
         workers.append(self._spawn("-m", "chaos.etcd.worker", *etcd))
         if options.large_table:

@@ -8,11 +8,13 @@ import random
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Protocol
 
+from chaos.gateways import SeparateGateway
 from chaos.membership import Membership
 from chaos.nodes import Nodes
-from chaos.wiring import Wiring
+from chaos.wiring import GATEWAY, Wiring
 
 CLIENTS = 0
 """What a wiring calls those that are no nodes."""
@@ -59,8 +61,11 @@ def schedule(seed: int, seconds: float, names: list[str]) -> list[Strike]:
 class Nemesis:
     """Carries faults out and takes them back."""
 
-    def __init__(self, network: Wiring, nodes: Nodes, leader: Leader) -> None:
+    def __init__(
+        self, network: Wiring, nodes: Nodes, leader: Leader, gateway: SeparateGateway | None = None
+    ) -> None:
         self._network, self._nodes, self._leader_of = network, nodes, leader
+        self._gateway = gateway
         self._shard = nodes.shards[0]
         """The nodes of the shard that the present fault is drawn for."""
         self._members = Membership(nodes)
@@ -76,7 +81,6 @@ class Nemesis:
             "kill -9 one": self._kill_one,
             "kill -9 leader": self._kill_leader,
             "kill -9 all": self._kill_all,
-            "kill -9 gateways": self._kill_gateways,
             "pause one": self._pause_one,
             "pause leader": self._pause_leader,
             "lose packets": self._lose,
@@ -92,6 +96,12 @@ class Nemesis:
             "cut file": self._cut_file,
             "replaced node": self._replace,
         }
+        if gateway is not None:
+            self._begin |= {
+                "kill -9 gateways": partial(self._kill_gateways, gateway),
+                "pause gateways": partial(self._pause_gateways, gateway),
+                "cut off the separate gateway": self._cut_gateway,
+            }
         if len(nodes.shards) > 1:
             self._begin |= {
                 "cut between shards": self._cut_between_shards,
@@ -113,8 +123,6 @@ class Nemesis:
             reasons |= dict.fromkeys(("clock jumps", "slow disk"), "needs a C compiler")
         if not self._nodes.has_disks:
             reasons.setdefault("disk full", "this machine cannot mount a file system for each node")
-        if not self._nodes.has_gateways:
-            reasons["kill -9 gateways"] = "these nodes have none"
         return reasons
 
     @property
@@ -134,6 +142,8 @@ class Nemesis:
             undo()
         self._network.heal()
         self._nodes.heal()
+        if self._gateway is not None:
+            self._gateway.heal()
         self._members.finish()
 
     def _replace(self, rng: random.Random, _: float) -> str:
@@ -266,22 +276,16 @@ class Nemesis:
         self._nodes.heal()
         return "all nodes, restarted after half a second"
 
-    def _kill_gateways(self, rng: random.Random, _: float) -> str:
-        ids = self._nodes.shards[0]
-        chosen = rng.sample(ids, rng.randint(1, len(ids)))
-        killed = sorted(filter(self._nodes.kill_gateway, chosen))
-        return f"the etcd gateways of nodes {killed}" if killed else "none of them was running"
+    def _pause(self, node_id: int, rng: random.Random) -> str:
+        self._nodes.pause(node_id)
+        with_gateway = rng.random() < 0.5 and self._nodes.pause_gateway(node_id)
+        return f"node {node_id}" + (" and its gateway" if with_gateway else "")
 
     def _pause_one(self, rng: random.Random, _: float) -> str:
-        node_id = self._any(rng)
-        self._nodes.pause(node_id)
-        return f"node {node_id}"
+        return self._pause(self._any(rng), rng)
 
     def _pause_leader(self, rng: random.Random, _: float) -> str:
-        del rng
-        node_id = self._leader()
-        self._nodes.pause(node_id)
-        return f"node {node_id}"
+        return self._pause(self._leader(), rng)
 
     def _rolling(self, rng: random.Random, lasts_s: float) -> str:
         order = rng.sample(self._shard, len(self._shard))
@@ -291,6 +295,26 @@ class Nemesis:
                 self._nodes.start(node_id)
             time.sleep(lasts_s / (len(order) + 1))
         return f"nodes {order}, one after the other"
+
+    # gateways
+
+    def _some_nodes(self, rng: random.Random) -> list[int]:
+        return sorted(rng.sample(self._nodes.ids, rng.randint(1, len(self._nodes.ids))))
+
+    def _kill_gateways(self, separate: SeparateGateway, rng: random.Random, _: float) -> str:
+        killed = list(filter(self._nodes.kill_gateway, self._some_nodes(rng)))
+        separate.kill(only_workers=(only_workers := rng.random() < 0.5))
+        return f"those of nodes {killed}, and the separate one" + ("'s worker" * only_workers)
+
+    def _pause_gateways(self, separate: SeparateGateway, rng: random.Random, _: float) -> str:
+        paused = list(filter(self._nodes.pause_gateway, self._some_nodes(rng)))
+        separate.pause()
+        return f"those of nodes {paused}, and the separate one"
+
+    def _cut_gateway(self, rng: random.Random, _: float) -> str:
+        pairs, one_way = [(node_id, GATEWAY) for node_id in self._nodes.ids], rng.random() < 0.3
+        self._network.drop(pairs if one_way else [*pairs, *((b, a) for a, b in pairs)])
+        return "it receives nothing from the nodes" if one_way else "it reaches only its callers"
 
     # machines
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 from bench.harness.namespaces import CLIENTS, Namespace, address, bridged
 from bench.harness.shell import ToolFailed
-from chaos.wiring import Addresses
+from chaos.wiring import GATEWAY, Addresses
 
 CLIENT_PORT, PEER_PORT, HTTP_PORT, ETCD_PORT = 7401, 7411, 7421, 7431
 PR_SET_PDEATHSIG, SIGKILL = 1, 9
@@ -18,7 +18,7 @@ def die_with_parent() -> None:
 
 
 class Network:
-    """The nodes' namespaces, on one bridge with the clients."""
+    """The namespaces of the nodes and of the separate gateway, on one bridge with the clients."""
 
     def __init__(self, node_ids: Iterable[int]) -> None:
         self.node_ids = list(node_ids)
@@ -45,7 +45,7 @@ class Network:
 
     def up(self) -> None:
         """Build it."""
-        self._nodes = self._stack.enter_context(bridged(self.node_ids))
+        self._nodes = self._stack.enter_context(bridged([*self.node_ids, GATEWAY]))
         try:
             self._netem(self.node_ids[0], 1, 2)
         except ToolFailed:
@@ -70,11 +70,11 @@ class Network:
 
     def drop(self, pairs: Iterable[tuple[int, int]], *, also_clients: Iterable[int] = ()) -> None:
         """Drop what goes from the first to the second of each pair; and all clients' packets to some nodes."""
-        rules: dict[int, list[str]] = {node_id: [] for node_id in self.node_ids}
+        rules: dict[int, list[str]] = {node_id: [] for node_id in self._nodes}
         for source, target in pairs:
             rules[target].append(f"ip saddr {address(source)} drop")
         for node_id in also_clients:
-            rules[node_id].append(f"ip saddr {CLIENTS} drop")
+            rules[node_id].append(f"ip saddr {{ {CLIENTS}, {address(GATEWAY)} }} drop")
         for node_id, lines in rules.items():
             self._nodes[node_id].filter(lines)
 

@@ -22,6 +22,7 @@ FAULTS_SOURCE = Path(__file__).with_name("faults.c")
 BAD_WORDS = ("Traceback", "InvariantViolation")
 LISTENS = b'"listening"'
 """The event in a node's log that says that it has started."""
+GATEWAY_WORKER = b"raftlock.server.gateway"
 SNAPSHOT_LOG_SIZE = 8 << 20
 HANGS_S = 180.0
 """What has not ended by then never will, on the slowest machine: verdicts must not depend on how fast it is."""
@@ -39,7 +40,7 @@ class Nodes:
         program: Sequence[str] = ("-m", "raftlock.cli.main"),
         settings: Mapping[str, str] | None = None,
         snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
-        gateways: bool = False,
+        etcd: bool = False,
         shards: int = 1,
     ) -> None:
         """`program` runs a node unless a bug is `planted`; `settings` are RAFTLOCK_… and other variables for all."""
@@ -48,13 +49,14 @@ class Nodes:
         self._program = ("-m", "chaos.planted_node", planted) if planted else tuple(program)
         self._settings = dict(settings or {})
         self._snapshot_log_size = snapshot_log_size
-        self.has_gateways = gateways
+        self._serves_etcd = etcd
         """Whether the nodes of shard 0 serve etcd's API."""
         self.ids = network.node_ids
         self.shards = in_shards(self.ids, shards)
         """The nodes of each shard. Their IDs differ across shards, so that one number names a machine."""
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self.paused: set[int] = set()
+        self._paused_gateways: set[int] = set()
         self._damaged: dict[int, list[tuple[Path, bytes]]] = {}
         """Nodes that must not start, because their disk was damaged on purpose: the files, as they were."""
         self.unexpected: list[str] = []
@@ -149,7 +151,7 @@ class Nodes:
             }
         where = self.network.addresses(node_id)
         listen = ["--listen-host", where.listen_host] if where.listen_host else []
-        listen += ["--etcd", where.etcd] if self.has_gateways and node_id in self.shards[0] else []
+        listen += ["--etcd", where.etcd] if self._serves_etcd and node_id in self.shards[0] else []
         if in_set := self.shard_flags(node_id):
             peers = (",".join(self.network.addresses(n).peer for n in ids) for ids in self.shards)
             in_set += ["--shard-peers", ";".join(peers)]
@@ -186,7 +188,9 @@ class Nodes:
         return False
 
     def kill(self, node_id: int) -> None:
-        """kill -9."""
+        """kill -9. Its gateway ends by itself, unless it is paused, when it would keep the ports."""
+        if node_id in self._paused_gateways:
+            self.kill_gateway(node_id)
         if self.is_up(node_id):
             process = self._processes.pop(node_id)
             process.kill()
@@ -194,16 +198,16 @@ class Nodes:
             self.paused.discard(node_id)
 
     def kill_gateway(self, node_id: int) -> bool:
-        """kill -9 a node's etcd gateway, which is its only child. Return whether one was running."""
-        if not self.is_up(node_id):
-            return False
-        # A thread or the child may end at any moment.
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            for children in Path(f"/proc/{self.pids[node_id]}/task").glob("*/children"):
-                for pid in children.read_text().split():
-                    os.kill(int(pid), signal.SIGKILL)
-                    return True
-        return False
+        """kill -9 a node's own gateway. Return whether one was running."""
+        return self._signal_gateway(node_id, signal.SIGKILL)
+
+    def pause_gateway(self, node_id: int) -> bool:
+        """SIGSTOP a node's own gateway. Return whether one was running."""
+        self._paused_gateways.add(node_id)
+        return self._signal_gateway(node_id, signal.SIGSTOP)
+
+    def _signal_gateway(self, node_id: int, number: int) -> bool:
+        return self.is_up(node_id) and signal_gateways(self.pids[node_id], number)
 
     def terminate(self, node_id: int) -> None:
         """Stop a node in order."""
@@ -221,13 +225,16 @@ class Nodes:
                 process.wait()
 
     def pause(self, node_id: int) -> None:
-        """SIGSTOP."""
+        """SIGSTOP. Its gateway goes on."""
         if self.is_up(node_id):
             self._processes[node_id].send_signal(signal.SIGSTOP)
             self.paused.add(node_id)
 
     def resume(self, node_id: int) -> None:
-        """SIGCONT."""
+        """SIGCONT, also for its gateway."""
+        if node_id in self._paused_gateways:
+            self._paused_gateways.discard(node_id)
+            self._signal_gateway(node_id, signal.SIGCONT)
         if node_id in self.paused:
             self.paused.discard(node_id)
             with contextlib.suppress(KeyError, ProcessLookupError):
@@ -235,7 +242,7 @@ class Nodes:
 
     def heal(self) -> None:
         """Resume and start what is not running."""
-        for node_id in list(self.paused):
+        for node_id in self.paused | self._paused_gateways:
             self.resume(node_id)
         for node_id in self.ids:
             if node_id not in self._damaged and not self.is_up(node_id):
@@ -328,12 +335,26 @@ class Nodes:
 
     def bad_words(self) -> list[str]:
         """Return lines of the logs that must never be there."""
-        return [
-            f"{self.log(node_id).name}: {line}"
-            for node_id in self.ids
-            for line in self.log(node_id).read_text(errors="replace").splitlines()
-            if any(word in line for word in BAD_WORDS)
-        ]
+        return [line for node_id in self.ids for line in bad_lines(self.log(node_id))]
+
+
+def bad_lines(log: Path) -> list[str]:
+    """Return the lines of a log that must never be there."""
+    lines = log.read_text(errors="replace").splitlines()
+    return [f"{log.name}: {line}" for line in lines if any(word in line for word in BAD_WORDS)]
+
+
+def signal_gateways(parent: int, number: int) -> bool:
+    """Signal the gateway workers among the children of a process. Return whether it has any."""
+    found = False
+    for children in Path(f"/proc/{parent}/task").glob("*/children"):
+        # A thread or a child may end at any moment.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            for pid in children.read_text().split():
+                if GATEWAY_WORKER in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    os.kill(int(pid), number)
+                    found = True
+    return found
 
 
 def _replace(path: Path, text: str) -> None:

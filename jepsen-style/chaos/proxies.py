@@ -21,7 +21,7 @@ from typing import Any
 
 import msgpack
 
-from chaos.wiring import Addresses, free_ports
+from chaos.wiring import GATEWAY, Addresses, free_ports
 
 CLIENTS = 0
 """The source and target of what is no member's."""
@@ -35,7 +35,7 @@ HELLO_SIZE_MAX = 1 << 16
 LAST_BYTE = 10
 ROOTLESS = "proxies cannot drop packets, because they work above TCP"
 NEEDS_ROOT = "needs a file system of its own, which needs root"
-NO_CALLER = "proxies cannot tell another shard's connection from a client's"
+NO_CALLER = "proxies cannot tell a gateway's or another shard's connection from a client's"
 
 type Pair = tuple[int, int]
 
@@ -57,7 +57,7 @@ class ProxyNetwork:
     def __init__(self, node_ids: Iterable[int]) -> None:
         self.node_ids = list(node_ids)
         hosts = {node_id: f"127.0.0.{LAST_BYTE + node_id}" for node_id in self.node_ids}
-        ports = iter(free_ports(4 * len(self.node_ids), hosts.values()))
+        ports = iter(free_ports(4 * len(self.node_ids) + 2, hosts.values()))
         self._addresses = {
             node_id: Addresses(
                 client=f"127.0.0.1:{next(ports)}",
@@ -68,6 +68,8 @@ class ProxyNetwork:
             )
             for node_id, host in hosts.items()
         }
+        http, etcd = (f"127.0.0.1:{port}" for port in ports)
+        self._gateway = Addresses(client="", peer="", http=http, etcd=etcd)
         self._rules = Rules()
         self._loop = asyncio.new_event_loop()
         self._lines: set[Line] = set()
@@ -77,7 +79,12 @@ class ProxyNetwork:
     @property
     def left_out(self) -> dict[str, str]:
         """See Wiring."""
-        return {"lose packets": ROOTLESS, "disk full": NEEDS_ROOT, "cut between shards": NO_CALLER}
+        return {
+            "lose packets": ROOTLESS,
+            "disk full": NEEDS_ROOT,
+            "cut between shards": NO_CALLER,
+            "cut off the separate gateway": NO_CALLER,
+        }
 
     def up(self) -> None:
         """See Wiring."""
@@ -117,7 +124,7 @@ class ProxyNetwork:
 
     def addresses(self, node_id: int) -> Addresses:
         """See Wiring."""
-        return self._addresses[node_id]
+        return self._gateway if node_id == GATEWAY else self._addresses[node_id]
 
     # faults
 

@@ -11,6 +11,9 @@ from dataclasses import dataclass
 from itertools import batched
 from typing import Protocol
 
+GATEWAY = 100
+"""Stands for the separate gateway's machine, where a node's ID is expected."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Addresses:

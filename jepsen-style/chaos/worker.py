@@ -1,6 +1,6 @@
 """One worker process: clients of every workload, which record what they were told.
 
-`python -m chaos.worker --clients N --raw N --endpoints A,B,C --folder DIR --seed S --seconds T --name W [--shards N]`
+`python -m chaos.worker --clients N --raw N --endpoints A,B,C --folder DIR --seed S --seconds T --name W [--shards N] [--http A,B,C]`
 """
 
 import argparse
@@ -13,8 +13,17 @@ from pathlib import Path
 from chaos.history import Recorder
 from chaos.raw import STRAY, RawWaiter
 from chaos.wiring import in_shards
-from chaos.workloads import election, exclusive, nested, readers, semaphore, transfers, watchers
-from chaos.workloads.base import Setting, Workload
+from chaos.workloads import (
+    election,
+    exclusive,
+    http_callers,
+    nested,
+    readers,
+    semaphore,
+    transfers,
+    watchers,
+)
+from chaos.workloads.base import Actor, Setting, Workload
 from raftlock_wire.shards import shard_of
 
 FAIR_RESOURCE = "queue:0"
@@ -38,6 +47,7 @@ CLIENTS: dict[type[Workload], int] = {
     election.Observer: 1,
 }
 """How many of each a worker runs, beside those of `--clients` and a watcher for each scope."""
+HTTP_CALLERS = 3
 
 
 def _raw_waiters(
@@ -74,7 +84,12 @@ async def work(options: argparse.Namespace) -> None:
             RawWaiter(process, at, resource, history, random.Random(f"{options.seed}:{process}"))
             for process, at, resource in _raw_waiters(name, options.raw, endpoints, options.shards)
         ]
-        everyone: list[Workload | RawWaiter] = [*clients, *waiters]
+        of_http = setting._replace(endpoints=options.http.split(","))
+        callers = [
+            http_callers.HttpCaller(f"{name}.http{number}", of_http)
+            for number in range(HTTP_CALLERS if options.http else 0)
+        ]
+        everyone: list[Actor | RawWaiter] = [*clients, *waiters, *callers]
         async with asyncio.TaskGroup() as group:
             for one in everyone:
                 group.create_task(one.run(options.seconds))
@@ -88,6 +103,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=4)
     parser.add_argument("--raw", type=int, default=0)
     parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--http", default="")
     parser.add_argument("--seconds", type=float, required=True)
     asyncio.run(work(parser.parse_args()))
 

@@ -59,7 +59,7 @@ async def test_lock_lost_before_its_answer_is_read_has_no_deadline() -> None:
 async def test_an_acquire_that_asked_under_a_second_key_says_so(tmp_path: Path) -> None:
     """The first offer passes on before it is taken up; the next call begins to count anew."""
     node = FakeNode()
-    first = [(int(Status.NOT_HELD), True, 0)]
+    first = [(int(Status.NOT_HELD), True, 0, 0)]
     answer = node.answer
     node.answer = lambda r: first.pop() if first and r[0] == Op.ACQUIRE else answer(r)  # type: ignore[method-assign,assignment]
     recorder = Recorder(tmp_path / "history")

@@ -10,7 +10,16 @@ import pytest
 from chaos.calls import CountingClient
 from chaos.checks import WORKLOADS
 from chaos.history import Recorder, merged
-from chaos.workloads import election, nested, readers, semaphore, streams, transfers, watchers
+from chaos.workloads import (
+    election,
+    http_callers,
+    nested,
+    readers,
+    semaphore,
+    streams,
+    transfers,
+    watchers,
+)
 from chaos.workloads.base import Records, Setting
 from chaos.workloads.streams import Scope, Seen
 from raftlock.client import Claim, LockLost
@@ -24,6 +33,14 @@ def test_idle_workload_fails_for_too_few_operations(name, tmp_path):
 
     assert found.tried
     assert all(one.times < one.least for one in found.tried)
+
+
+@pytest.mark.parametrize(("tokens", "problems"), [((7, 7), 0), ((7, 8), 1)])
+def test_a_key_with_two_tokens_is_found(tokens, problems, tmp_path):
+    note = {"f": http_callers.GRANTED, "process": "p", "time_ns": 0}
+    notes = [note | {"value": {"key": "k", "token": token}} for token in tokens]
+
+    assert len(http_callers.judge(Records([], notes, tmp_path)).problems) == problems
 
 
 @pytest.fixture
