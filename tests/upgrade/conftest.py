@@ -12,7 +12,7 @@ import pytest
 
 from bench.commands.against import commit_of, importing, source_of
 from raftlock.client import Client
-from raftlock.replica.access.authorization import digest_of
+from raftlock.replica.access.principals import digest_of
 from raftlock.transport.tls import calling
 from tests import issuer
 from tests.balancer.conftest import is_ready, settings
