@@ -85,11 +85,6 @@ class _Pools(SessionPool):
     def _all(self) -> list[Sessions]:  # type: ignore[override]
         return [kept for pool in (self.shared, *self.callers.values()) for kept in pool._all]
 
-    def attach_again(self, session: SessionView) -> None:
-        for kept in self._all:
-            if kept.current is session:
-                kept.attach_again(session)
-
     def tick(self, now_us: int) -> None:
         """Also leave the sessions of idle callers to expire."""
         self.shared.tick(now_us)

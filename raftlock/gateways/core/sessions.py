@@ -68,6 +68,12 @@ class SessionPool:
         for kept in self._all:
             kept.connected(now_us)
 
+    def attach_again(self, session: SessionView) -> None:
+        """Attach a session that a node does not know on this connection."""
+        for kept in self._all:
+            if kept.current is session:
+                kept.attach_again(session)
+
     def cluster_gone(self) -> None:
         """End every session."""
         for kept in self._all:

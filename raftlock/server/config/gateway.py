@@ -138,7 +138,7 @@ class GatewayConfig:
 
 def gateway_config(flags: Mapping[str, Any], **of_a_client: Any) -> GatewayConfig:
     """Build a configuration from flags, which are None if not given. Raise ConfigError."""
-    values = {}
+    values: dict[str, Any] = {}
     for setting in GATEWAY_SETTINGS:
         given = flags.get(setting.name)
         values[setting.name] = setting.default if given is None else setting.parse(given)

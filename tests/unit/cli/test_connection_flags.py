@@ -70,7 +70,9 @@ def test_every_command_that_connects_takes_the_flags(path: tuple[str, ...]) -> N
     """None of them has to be moved to the front."""
     flags = {f for o in command_at(path).params if isinstance(o, click.Option) for f in o.opts}
 
-    assert flags >= {"--endpoints", "--timeout", "--tls-ca", "--tls-cert", "--tls-key"}
+    assert flags >= {"--endpoints", "--tls-ca", "--tls-cert", "--tls-key"}
+    # A gateway keeps trying.
+    assert ("--timeout" in flags) == (path != ("gateway",))
 
 
 @pytest.mark.parametrize("text", [f"{KEY}\n", f"{KEY}\r\n", f"\ufeff{KEY}\r\n", f" {KEY} \n\n"])

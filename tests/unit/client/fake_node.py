@@ -287,6 +287,9 @@ class _Line(asyncio.Transport):
         self._closed = False
         self._free_at = 0.0
 
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        self.writelines([data])
+
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
         for frame in list_of_data:
             for request in unpack(bytes(frame[4:])):

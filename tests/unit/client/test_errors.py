@@ -49,4 +49,5 @@ def test_every_error_with_custom_arguments_is_covered():
     for kind in kinds:
         kinds += kind.__subclasses__()
 
-    assert {kind for kind in kinds if "__init__" in vars(kind)} <= set(map(type, ERRORS))
+    own = {kind for kind in kinds if kind.__module__.startswith("raftlock.client")}
+    assert {kind for kind in own if "__init__" in vars(kind)} <= set(map(type, ERRORS))

@@ -1,6 +1,7 @@
 """`raftlock audit tail` on a directory of a node: what it prints fits what was asked."""
 
 import asyncio
+import dataclasses
 import json
 import time
 from collections.abc import Iterator
@@ -122,7 +123,7 @@ class Recorder(FakeNode):
 
     def answer(self, request: tuple[Any, ...]) -> tuple[Any, ...]:
         if request[0] == Op.NODE_STATUS:
-            status = dict.fromkeys(NodeStatus.__dataclass_fields__, 0)
+            status = {field.name: field.type() for field in dataclasses.fields(NodeStatus)}
             return (int(Status.OK), True, {**status, "cluster_id": self.cluster_id})
         if request[0] == Op.AUDIT_READ and self.refuses:
             return (int(Status.FORBIDDEN), True, "no")

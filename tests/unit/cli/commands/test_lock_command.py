@@ -189,7 +189,7 @@ def test_a_lock_that_is_being_ended_is_not_called_free(node: FakeNode) -> None:
         ((Status.OVERLOADED, False, 10, "disk"), 69, "disk is full"),
         ((Status.OVERLOADED, False, 10, "audit"), 69, "audit log is full"),
         ((Status.OVERLOADED, False, 10, "queue"), 69, "overloaded"),
-        ((Status.ENDING, True, 0), 69, "ENDING"),
+        ((Status.ENDING, True, 0, 7), 69, "ENDING"),
         ((Status.QUOTA_EXCEEDED, True, "waiters", 10), 1, "QUOTA_EXCEEDED"),
         ((Status.QUOTA_EXCEEDED, False, "table_size", 1 << 30), 1, "lock table is full"),
         ((Status.HELD, True, 0, "\x1b[2Jalice", 7, 0), 75, r"is held by '\x1b[2Jalice' (token 7)"),
@@ -235,7 +235,7 @@ def test_a_wrong_flag_is_a_usage_error(node: FakeNode, flags: str, problem: str)
 
 @pytest.mark.parametrize(
     ("answer", "code", "is_silent"),
-    [((Status.HELD, True, 0, "alice", 7, 0), 9, True), ((Status.ENDING, True, 0), 69, False)],
+    [((Status.HELD, True, 0, "alice", 7, 0), 9, True), ((Status.ENDING, True, 0, 7), 69, False)],
 )
 def test_quiet_suppresses_only_the_held_by_another_message(
     node: FakeNode, answer: tuple[Any, ...], code: int, is_silent: bool

@@ -18,7 +18,7 @@ from raftlock.server.config.access_file import AccessFile, new_key, read_access
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import LOOK_EVERY_S
 from raftlock_wire import limits
-from raftlock_wire.checks import FIELDS
+from raftlock_wire.checks import FIELDS, GATEWAY_FIELDS
 from raftlock_wire.messages import Event, ListBy, Op
 from raftlock_wire.requests import TYPES, KeyRequest, Request, from_fields
 from raftlock_wire.status import Status
@@ -171,7 +171,7 @@ def test_an_operation_that_the_rules_do_not_list_is_denied(*, named: bool) -> No
     leaders_own = [
         kind(*[0] * len(kind.__struct_fields__))
         for op, kind in TYPES.items()
-        if op not in FIELDS and not issubclass(kind, KeyRequest)
+        if op not in GATEWAY_FIELDS and not issubclass(kind, KeyRequest)
     ]
 
     for request in (unknown, *leaders_own):
