@@ -66,7 +66,6 @@ The summary repeats the first line of the command's help, so that `raftlock --he
 SERVER_PACKAGES = (
     "uvloop",
     "crc32c",
-    "msgspec",
     "sortedcontainers",
     "lz4",
     "httptools",

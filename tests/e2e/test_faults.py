@@ -366,7 +366,7 @@ def test_node_out_of_descriptors_warns_and_keeps_serving(tmp_path: Path) -> None
     try:
         bootstrap({1: f"127.0.0.1:{ports[1]}"}, wait_s=60)
         endpoint = f"127.0.0.1:{ports[0]}"
-        clients += [RawClient(endpoint) for _ in range(162)]
+        clients += [RawClient(endpoint) for _ in range(216)]
         with (
             grows(
                 f"http://127.0.0.1:{ports[2]}",
@@ -383,10 +383,10 @@ def test_node_out_of_descriptors_warns_and_keeps_serving(tmp_path: Path) -> None
         process.wait()
 
     assert frame is not None
-    assert frame[1][2:] == ("refused", "more than 162 connections")
+    assert frame[1][2:] == ("refused", "more than 216 connections")
     assert served[0] == Status.OK
     refusals = events((tmp_path / "log").read_text(), "client_refused")
-    assert [event["why"] for event in refusals] == ["more than 162 connections"]
+    assert [event["why"] for event in refusals] == ["more than 216 connections"]
 
 
 def test_a_node_without_a_cluster_turns_clients_away(tmp_path: Path) -> None:

@@ -332,6 +332,7 @@ async def test_metrics_and_health_of_leader_and_follower(first_caller: Caller) -
         "raftlock_etcd_",
         "raftlock_tls_",
         "raftlock_reload_failed",
+        "raftlock_gateway_reload_failed",
         "raftlock_jwks_",
         "raftlock_shard_",
     )

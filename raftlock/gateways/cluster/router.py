@@ -9,7 +9,7 @@ from raftlock.client.net.router import Router as Links
 from raftlock.gateways.callers import Caller
 from raftlock.gateways.cluster.budget import Priority, requests_max
 from raftlock.gateways.cluster.shard import ShardClient
-from raftlock.gateways.core.errors import STOPPING, NotServed, Overloaded
+from raftlock.gateways.core.errors import STOPPING, UNCONFIRMED, NotServed, Overloaded
 from raftlock.gateways.core.link import LinkSession
 from raftlock_wire.shards import shard_of, shard_of_prefix
 
@@ -145,6 +145,8 @@ class Router:
                 error.why = NOT_FORMED
             elif number != self.own:
                 self._warn("shard_unreachable", shard=number, why=error.why)
+        elif number == self.own and error.why == UNCONFIRMED and self.link(number).window.is_silent:
+            error.why = "this node does not respond"
         error.why = self.label(number) + (error.why or "the cluster did not respond")
         return error
 

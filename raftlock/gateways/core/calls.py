@@ -8,6 +8,7 @@ WINDOW = 1_024
 """Attempts in flight. Further calls wait here, where a flood delays only its own tenant."""
 WEIGHT_SIZE = 8 << 10
 """A request counts as one more for each this many bytes, so the window also bounds the unsent bytes."""
+SILENT_US = 1_000_000
 
 
 class FairCalls(Calls):
@@ -68,6 +69,11 @@ class FairCalls(Calls):
         else:
             # It was not on the lost connection, so even a write that allows one attempt may still be sent.
             call.due_us = now_us
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the node has not even answered the probes that follow an unanswered request."""
+        return self.now_us - self._heard_us >= SILENT_US
 
     @property
     def has_room(self) -> bool:

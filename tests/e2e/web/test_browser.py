@@ -1,6 +1,7 @@
 """The page in Chromium."""
 
 import asyncio
+import os
 import re
 import signal
 
@@ -8,6 +9,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
+from bench.harness.process import children
 from tests.e2e.node import wait_until
 from tests.e2e.web.conftest import KEYS, Site
 from tests.tools import unavailable
@@ -222,13 +224,17 @@ async def test_a_node_that_is_cut_off_or_silent_says_so(page, tmp_path):
 
         site.signal(others[1], signal.SIGCONT)
         await expect(page.locator("#live")).to_be_visible()
-        site.signal(leader, signal.SIGSTOP)
+        (gateway,) = children(site.processes[leader].pid)
+        os.kill(gateway, signal.SIGSTOP)
         await expect(page.locator("#unreachable")).to_contain_text(re.compile(r"from \d\d:\d\d"))
         await expect(page.locator("#live")).to_be_hidden()
         await expect(page.locator("[data-force]")).to_be_disabled()
 
-        site.signal(leader, signal.SIGCONT)
+        os.kill(gateway, signal.SIGCONT)
         await expect(page.locator("#unreachable")).to_be_hidden()
+        site.signal(leader, signal.SIGSTOP)
+        await expect(page.locator("main")).to_contain_text("this node does not respond")
+        await expect(page.locator("#live, [data-force]")).to_have_count(0)
     finally:
         site.stop_all()
 
