@@ -130,7 +130,7 @@ class Calls:
         self._rng = rng
         self._calls: dict[Call, None] = {}
         self._due: Timers[Call] = Timers()
-        """Each call's `_due_us`, kept current by `_reschedule`."""
+        """Each call's `_due_us`, kept current by `_reschedule` and `_timers`."""
         self._attempts: dict[int, Call] = {}
         self._next_id = 1
         self.connected = False
@@ -146,6 +146,7 @@ class Calls:
         """The fastest response on this connection: an upper bound on its round-trip time."""
         self.attempt_timeout_us = ATTEMPT_TIMEOUT_US
         """It grows while responses are slow. Otherwise a client would abandon every renewal."""
+        self._timeout_has_changed = False
         self._attached: set[int] = set()
         self.outbox: list[Any] = []
         self.now_us = 0
@@ -272,8 +273,15 @@ class Calls:
 
     def _expect_delay(self, delay_us: int) -> None:
         self.attempt_timeout_us = min(max(2 * delay_us, ATTEMPT_TIMEOUT_US), ATTEMPT_TIMEOUT_MAX_US)
-        for call in self._attempts.values():
-            self._reschedule(call)
+        self._timeout_has_changed = True
+
+    def _timers(self) -> Timers[Call]:
+        """Return `_due`, brought up to date. Doing that for each slow response would be quadratic."""
+        if self._timeout_has_changed:
+            self._timeout_has_changed = False
+            for call in self._attempts.values():
+                self._reschedule(call)
+        return self._due
 
     def _back_off(self, call: Call, answer: Answer, now_us: int) -> None:
         pause_us = call.backoff_us
@@ -397,7 +405,7 @@ class Calls:
     def tick(self, now_us: int) -> None:
         """Time out attempts and calls, and send the attempts that are due."""
         timeout_us = self.attempt_timeout_us
-        for call in self._due.take_due(now_us):
+        for call in self._timers().take_due(now_us):
             if call.over:
                 continue
             waited_us = now_us - max(call.sent_us, self._arriving_us)
@@ -423,4 +431,4 @@ class Calls:
 
     def next_deadline_us(self) -> int | None:
         """Return when `tick` is next due, or None."""
-        return self._due.next_us()
+        return self._timers().next_us()

@@ -2,11 +2,13 @@
 
 import random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from raftlock.client.core.acquire import AcquireResult
 from raftlock.client.core.retry import ATTEMPT_TIMEOUT_US, Call, Calls
+from raftlock.client.core.timers import Timers
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted
@@ -111,3 +113,20 @@ def test_timeout_reports_why_the_cluster_was_unavailable(
 
     assert isinstance(wanted.result, AcquireResult)
     assert (wanted.result.status, wanted.result.why) == (Status.TIMEOUT, why)
+
+
+def test_a_frame_of_slow_answers_moves_each_timer_once() -> None:
+    """A gateway has a thousand attempts in flight. Quadratic work would itself keep their answers slow."""
+    count, calls = 100, calls_at_zero()
+    calls.tick(ATTEMPT_TIMEOUT_US)
+    for number in range(count):
+        call = Call(build=lambda i: (12, i, "x", False), on_answer=lambda *_: True)
+        calls.start(call, ATTEMPT_TIMEOUT_US + number)
+
+    with patch.object(Timers, "schedule", autospec=True, side_effect=Timers.schedule) as schedule:
+        for request in calls.outbox[2:]:
+            calls.answer([request[1], int(Status.UNKNOWN), False], 2 * ATTEMPT_TIMEOUT_US)
+        next_us = calls.next_deadline_us()
+
+    assert schedule.call_count == 1
+    assert next_us == ATTEMPT_TIMEOUT_US + calls.attempt_timeout_us
