@@ -25,7 +25,7 @@ class MixedLinkSession(LinkSession):
 
     def __init__(self, *, rng: Rng, nonces: Callable[[], bytes]) -> None:
         super().__init__(rng=rng, nonces=nonces)
-        self._new_pool = partial(SessionPool, nonces=nonces, opened=self._session_opened)
+        self._new_pool = partial(SessionPool, nonces=nonces)
         self._pools = _Pools(self.calls, self._pool)
         self._sessions = cast("Sessions", self._pools)
         self._version: int | None = None
@@ -47,16 +47,21 @@ class MixedLinkSession(LinkSession):
         self._pool, sender = self._pools.shared, acquire.sender
         if self._version < LINKS_SINCE:
             calls = cast("Calls", _CallsOf(self.calls, sender))
-            new = self._new_pool(calls, refused=partial(self._refused, sender))
+            answered = partial(self._open_answered, sender)
+            new = self._new_pool(calls, opened=answered, refused=answered)
             self._pool = self._pools.callers.setdefault(sender, new)
             self._pools.placed_us[sender] = now_us
         super().place(acquire, now_us)
 
-    def _refused(self, sender: Sender, error: RaftlockError) -> None:
+    def _open_answered(self, sender: Sender, outcome: SessionView | RaftlockError) -> None:
         for acquire in cast("list[CallerAcquire]", list(self._waiting)):
             if acquire.sender == sender:
                 self.forget(acquire)
-                acquire.fail(error)
+                self.patience.drop(acquire)
+                if isinstance(outcome, SessionView):
+                    self.place(acquire, self.now_us)
+                else:
+                    acquire.fail(outcome)
 
 
 class _CallsOf:

@@ -31,6 +31,8 @@ HOLDER_LOOKUP_S = 1.0
 """How long a timed-out acquire waits to learn who holds the lock."""
 PAGES_PER_TENANT_MAX = 2
 """Lists and audit queries in flight. A node serves few at a time, and one tenant must not take them all."""
+TURN_TIMEOUT_S = ANSWER_TIMEOUT_S - 1
+"""A page that was sent any later might time out, and pass on its turn, while the node still works on it."""
 
 
 class ShardHost(Protocol):
@@ -181,7 +183,10 @@ class ShardClient:
         turn = self._pages.setdefault(caller.principal, asyncio.Semaphore(PAGES_PER_TENANT_MAX))
         self._calls += 1
         try:
-            await turn.acquire()
+            await asyncio.wait_for(turn.acquire(), TURN_TIMEOUT_S)
+        except TimeoutError:
+            why = "this principal's earlier lists and audit queries are still in progress"
+            raise self._host.explain(self._number, NotServed(unknown=False, why=why)) from None
         finally:
             self._calls -= 1
         done = self._send(request, caller, Priority.ORDINARY, until_s - self.clock())

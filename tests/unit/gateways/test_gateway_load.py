@@ -1,6 +1,7 @@
 """How callers share a worker: the link's window, the turns for pages, and shedding."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from raftlock.gateways.cluster.budget import Priority
 from raftlock.gateways.cluster.shard import PAGES_PER_TENANT_MAX
 from raftlock.gateways.core import calls
 from raftlock.gateways.core.errors import Overloaded
+from raftlock.upgrade.sessions import MixedLinkSession
 from raftlock_wire import requests as r
 from raftlock_wire.answers import LockPage
 from raftlock_wire.messages import Op
@@ -113,3 +115,35 @@ async def test_one_shard_cannot_take_all_of_a_workers_requests():
 
     assert (type(error), "4 requests for shard 0" in error.why) == (Overloaded, True)
     await asyncio.gather(*map(failure, waiters))
+
+
+@simulated
+async def test_a_backlog_of_pages_does_not_bypass_the_turns():
+    """A page that was sent just before its timeout would pass on its turn while the node still works on it."""
+    node = ScriptedNode(list=[(*OK, 0, [], "")], delay_s=0.9)
+    client, request = Gateway(node).client, r.List(0, 0, "", "", 10, False)
+    pages = [client.page(request, FLOODER, LockPage) for _ in range(50)]
+
+    outcomes = await asyncio.gather(*pages, return_exceptions=True)
+
+    served = [one for one in outcomes if isinstance(one, LockPage)]
+    assert 0 < len(served) == len(node.names) < len(pages)
+    assert {one.unknown for one in outcomes if one not in served} == {False}
+
+
+@simulated
+async def test_callers_on_an_old_shard_are_not_placed_again_for_each_others_sessions():
+    count = 4 * WINDOW
+    node = ScriptedNode(
+        node_status=[(*OK, {"state_machine_version": 11})],
+        open_session=[(*OK, number + 1, 10_000, 0) for number in range(count)],
+        acquire=[GRANTED],
+    )
+    with patch("tests.unit.gateways.rig.LinkSession", MixedLinkSession):
+        gateway = Gateway(node)
+    await asyncio.sleep(ROUND_TRIP_S)
+
+    with patch.object(gateway.core, "place", wraps=gateway.core.place) as place:
+        await asyncio.gather(*(gateway.acquire(caller=Caller("", f"a:{n}")) for n in range(count)))
+
+    assert place.call_count == 2 * count
