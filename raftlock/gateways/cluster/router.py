@@ -147,6 +147,8 @@ class Router:
                 self._warn("shard_unreachable", shard=number, why=error.why)
         elif number == self.own and error.why == UNCONFIRMED and self.link(number).window.is_silent:
             error.why = "this node does not respond"
+        elif number != self.own:
+            error.why = error.why.replace("this node", "the node")
         error.why = self.label(number) + (error.why or "the cluster did not respond")
         return error
 

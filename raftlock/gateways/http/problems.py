@@ -57,7 +57,7 @@ KINDS = {
     "quota": Kind(429, "A quota or a cluster limit was reached", REFUSED),
     "internal": Kind(500, "Internal server error", UNKNOWN),
     "unavailable": Kind(503, "The cluster is unavailable", NOT_TAKEN),
-    "overloaded": Kind(503, "The node is overloaded", NOT_TAKEN),
+    "overloaded": Kind(503, "The server is overloaded", NOT_TAKEN),
     "unknown": Kind(503, "The outcome is unknown: the request may still take effect", UNKNOWN),
 }
 

@@ -39,7 +39,8 @@ async def read_audit(
         try:
             return await router.clients[shard].page(part, caller, AuditPage)
         except AuditDisabled as error:
-            raise AuditDisabled(router.label(shard) + error.why) from None
+            why = error.why if shard == router.own else error.why.replace("this node", "the node")
+            raise AuditDisabled(router.label(shard) + why) from None
 
     pages = await together([read(shard, place) for shard, place in places.items()])
     return merge(dict(zip(places, pages, strict=True)), request.limit)

@@ -25,9 +25,9 @@ ACQUIRE = json.dumps({"resourceId": "r", "ttl": 1, "clientId": "c"})
 class Server:
     """A worker's HTTP port in front of a scripted node, and a client of a few lines."""
 
-    def __init__(self, *, connections_max: int = 64, **settings: Any) -> None:
+    def __init__(self, *, connections_max: int = 64, own: int | None = 0, **settings: Any) -> None:
         self.node = ScriptedNode(describe=[described()])
-        self.gateway = Gateway(self.node)
+        self.gateway = Gateway(self.node, own=own)
         self.reports = {HEALTH: True, READINESS: Readiness("it has no cluster yet", 0)}
         self.http = HttpServer(
             self.gateway.backend(self._report, **settings), connections_max, dict

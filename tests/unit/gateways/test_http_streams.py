@@ -7,6 +7,7 @@ import socket
 import pytest
 
 from raftlock.gateways.cluster.watch import EVENTS_MAX
+from raftlock.replica.watches.cut_off import WHY_CUT_OFF
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -129,3 +130,16 @@ async def test_a_stream_ends_with_its_link(server, stops, why):
     writer.close()
 
     assert (text.startswith("event: closed\n"), why in text) == (True, True)
+
+
+@pytest.mark.parametrize(("own", "node"), [(0, "this node"), (None, "the node")])
+async def test_only_a_nodes_own_gateway_speaks_as_this_node(own, node):
+    async with Server(own=own) as server:
+        server.node.scripts["watch"] = [(Status.NO_QUORUM, False, WHY_CUT_OFF)]
+        server.node.scripts["audit_read"] = [(Status.REFUSED, True, "no_audit", "this node is off")]
+
+        *_, of_watch = await server.ask("GET", "/api/v1/watch?resource=r")
+        *_, of_audit = await server.ask("GET", "/api/v1/audit")
+
+    assert of_watch["detail"] == f"{node} is not up to date with a leader"
+    assert of_audit["detail"] == f"{node} is off"

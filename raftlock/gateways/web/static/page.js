@@ -226,7 +226,7 @@ async function force(form) {
     else if (now) [tone, outcome] = ["good", `${token} was force-released.`];
     else [tone, outcome] = ["good", `${token} can no longer be renewed. The lock is freed when its lease expires.`];
   } catch {
-    outcome = `The node did not answer, so token ${asked.lockToken} may or may not have been ended. Trying again is safe.`;
+    outcome = `No answer came, so token ${asked.lockToken} may or may not have been ended. Trying again is safe.`;
   }
   confirm.ariaDisabled = null;
   if (dialog.open && grant === asked) {
