@@ -28,6 +28,9 @@ from tests.e2e.node import events, log_of, wait_until
 from tests.e2e.scrape import becomes, scrape
 from tests.e2e.shard_set import ShardSet
 from tests.e2e.test_dev import base_port, dev, lines_until
+from tests.etcd.clients.installed import output_of
+from tests.etcd.clients.installed import running as program
+from tests.etcd.clusters import installed
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("gateway")]
 
@@ -200,7 +203,9 @@ def test_sigterm_drains_and_ends_the_waits(empty, log):
         node.hold("x")
         plain = pool.submit(http.acquire, "x", wait=True)
         proxied = pool.submit(http.acquire, "x", wait=True, Raftlock_Retry_Status="425")
+        watched = pool.submit(http.ask, "/api/v1/watch?resource=x")
         wait_until(lambda: len(node.waiting("x")) == 2)
+        becomes(http.url, 'raftlock_http_requests_in_progress{worker="0"}', 4)
 
         running.process.terminate()
         wait_until(lambda: http.status("/readyz") == 503)
@@ -208,6 +213,7 @@ def test_sigterm_drains_and_ends_the_waits(empty, log):
 
         assert (plain.result()[0], proxied.result()[0]) == (503, 425)
         assert plain.result()[1]["detail"] == "this gateway is being stopped"
+        assert watched.result()[1].endswith('"detail": "this gateway is being stopped"}\n\n')
         assert running.process.wait(HANG_S) == 0
         assert node.waiting("x") == []
 
@@ -234,6 +240,34 @@ def test_it_serves_etcds_api(steady, log):
         assert etcd.ask("/v3/kv/range", {"key": pair["key"]})[1]["kvs"][0].items() >= pair.items()
         (member,) = etcd.ask("/v3/cluster/member/list", {})[1]["members"]
         assert member["clientURLs"] == [etcd.url]
+
+
+def test_etcdctl_waits_for_a_lock_that_was_taken_through_another_gateway(steady, tmp_path, log):
+    flags = ["--etcd", "127.0.0.1:0"]
+    with (
+        gateway(log, steady.endpoints, *flags) as first,
+        gateway(tmp_path / "second.log", steady.endpoints, *flags) as second,
+    ):
+
+        def etcdctl(through):
+            through.ready()
+            return installed("etcdctl"), "--endpoints", through.events("listening")[0]["etcd"]
+
+        one, other = etcdctl(first), etcdctl(second)
+
+        def contenders():
+            return output_of(*one, "get", "--prefix", "--keys-only", "mutex/").split()
+
+        with program(*one, "lock", "mutex") as holder:
+            held = holder.stdout.readline().strip()
+            with program(*other, "lock", "mutex", "echo", "inside") as waiter:
+                wait_until(lambda: len(contenders()) == 2)
+                assert (held in contenders(), waiter.poll()) == (True, None)
+
+                holder.send_signal(signal.SIGTERM)
+
+                assert waiter.communicate(timeout=HANG_S)[0] == "inside\n"
+        assert contenders() == []
 
 
 def test_a_cluster_without_an_access_file_refuses_a_gateway_with_one(steady, tmp_path, log):
@@ -336,6 +370,8 @@ def test_the_node_authorizes_and_audits_the_caller(guarded, secure, log):
         wait_until(lambda: len(records()) == 2)
         callers = [(one["principal"], one["address"].partition(":")[0]) for one in records()]
         assert callers == [("jwt:api:ann", "127.0.0.1"), ("jwt:api:ann", "192.0.2.7")]
+        worker = Path(f"/proc/{running.events('gateway_started')[0]['pid']}/cmdline").read_text()
+        assert ("access.toml" in worker, KEYS["gateway"] in worker) == (True, False)
 
 
 @pytest.mark.parametrize(
