@@ -53,7 +53,11 @@ def test_the_python_metadata_is_valid(wheel):
     metadata = Metadata.from_email(wheel[f"{DIST_INFO}/METADATA"], validate=True)
 
     assert (str(metadata.version), metadata.license_expression) == (VERSION, "Apache-2.0")
-    assert {need.name for need in metadata.requires_dist if not need.marker} == {"msgpack", "click"}
+    assert {need.name for need in metadata.requires_dist if not need.marker} == {
+        "msgpack",
+        "msgspec",
+        "click",
+    }
     assert metadata.description_content_type == "text/markdown"
     assert RELATIVE_LINK.findall(metadata.description) == []
 
