@@ -294,7 +294,7 @@ def test_a_restore_keeps_etcd_keys_and_raises_tokens(release, moto):  # noqa: F8
     namespace.uninstall()
     namespace.kubectl("wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=node")
     release.values |= {"persistence": {"name": "restored"}}
-    restore = {"from": f"s3://backups/{backup['Key']}", "longestTtl": "1s"}
+    restore = {"from": f"s3://backups/{backup['Key']}", "longestTtl": "10s"}
     namespace.helm("install", restore=restore, **release.values)
     release.wait_for_jobs("raftlock-restore")
     release.upgrade()
@@ -313,7 +313,7 @@ def newest_backup(store):
 
 def test_a_restore_into_two_shards_keeps_etcd_keys_and_raises_tokens(release, moto):  # noqa: F811
     namespace = release.namespace
-    restore = {"from": newest_backup(moto), "longestTtl": "1s"}
+    restore = {"from": newest_backup(moto), "longestTtl": "10s"}
     token = release.acquire(1, "latest", release.key).json()["lockToken"]
     namespace.uninstall()
     namespace.kubectl("wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=node")

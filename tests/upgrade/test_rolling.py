@@ -54,7 +54,10 @@ class Run:
         assert caller.post("renew", name, lockToken=token)["lockToken"] == token
         assert caller.get(f"/api/v1/locks/{name}")["lockToken"] == token
         del self._holders[name]
-        assert caller.post("release", name, lockToken=token)["released"]
+        if not caller.post("release", name, lockToken=token)["released"]:
+            # A gateway repeats a release whose answer was lost. Then its first attempt must have ended the grant.
+            path = f"/api/v1/audit?resource={name}&token={token}&operation=release"
+            wait_until(lambda: "OK" in [one["status"] for one in caller.get(path)["records"]])
         self.count("renewals", "reads", "releases")
 
     # Continuous load

@@ -51,5 +51,6 @@ class Confirmation:
         return self._versions.last_announced(peer) >= peer_messages.CONFIRMED_SINCE
 
     def _tell(self, peer: NodeId) -> None:
-        if self._understands(peer):
+        # A member's link can open before this turn's frames are sent. `link_made` then tells it.
+        if self._versions.is_linked(peer) and self._understands(peer):
             self._effects.peer_frames.append(PeerFrame(peer, peer_messages.encode_confirmed()))

@@ -22,10 +22,7 @@ class MemberVersions:
         self._announced[peer] = self._last_announced[peer] = version_max
 
     def last_announced(self, peer: NodeId) -> int:
-        """Return the version in a member's last hello.
-
-        Nothing reaches a member that has sent none, so any version will do for it.
-        """
+        """Return the version in a member's last hello, or this build's if it has sent none."""
         return self._last_announced.get(peer, self.version_max)
 
     def is_linked(self, peer: NodeId) -> bool:

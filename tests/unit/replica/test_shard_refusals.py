@@ -1,5 +1,7 @@
 """What a shard's nodes refuse (S2 to S4)."""
 
+import itertools
+
 import pytest
 
 from raftlock.replica.peer_messages import CONFIRMED_SINCE, encode_confirmed
@@ -33,6 +35,8 @@ def shard_zero(*, joined, on_leader=True, confirmed=True):
     """Return three nodes, a connection with a session, and the answer to its hello."""
     served = Served(3, shard=0)
     leader = served.until_served()
+    for replica, peer in itertools.permutations(served.replicas.values(), 2):
+        replica.link_made(peer.config.node_id, peer.versions.version_max)
     if joined:
         ids = (served.replicas[1].config.cluster_id, "other")
         served.command(
@@ -149,13 +153,17 @@ def test_restarted_node_is_confirmed_by_a_confirmed_or_older_member(
     assert restarted.is_unconfirmed is not expected
 
 
-def test_an_older_member_is_not_sent_a_message_that_would_close_its_link():
+@pytest.mark.parametrize(("version", "told"), [(CONFIRMED_SINCE - 1, []), (CONFIRMED_SINCE, [3])])
+def test_an_older_member_is_not_sent_a_message_that_would_close_its_link(version, told):
+    """Node 3's hello arrives after the confirmation, but before the turn's frames are sent."""
     served, _, _ = shard_zero(joined=True, confirmed=False)
+    served.replicas[1].versions.lost(3)
     served.replicas[1].link_made(2, CONFIRMED_SINCE - 1)
+    served.replicas[1].link_made(3, version)
 
     effects = served.replicas[1].turn(served.now_us, 0)
 
-    assert [peer for peer, frame in effects.peer_frames if frame == encode_confirmed()] == [3]
+    assert [peer for peer, frame in effects.peer_frames if frame == encode_confirmed()] == told
 
 
 def test_a_leader_refuses_names_before_its_first_command_is_applied():
