@@ -14,7 +14,8 @@ CLOSED_LOOPS = (
 )
 TURNOVERS = {"turnover-1m": "a million", "turnover-10m": "ten million"}
 INTERFACES = (
-    ("http", "HTTP acquires, 64 connections", "/s"),
+    ("http-512", "HTTP acquires with JWTs, 512 connections", "/s"),
+    ("http", "The same, 64 connections", "/s"),
     ("tasks", "`AsyncClient`, 200 tasks", " locks/s"),
     ("threads", "`Client`, 16 threads", " locks/s"),
     ("javascript-tasks", "JavaScript, 200 tasks", " locks/s"),
@@ -42,7 +43,7 @@ def _rows() -> Iterator[list[str]]:
         rate = _turnover(run, "operations_per_second")
         yield _row(f"Pipelined, with {size} locks held", [rate], " ops/s", run, "turnover")
 
-    runs = map(read_result, ("interfaces", "handover"))
+    runs = map(read_result, ("interfaces", "handover", "gateway"))
     rows = {row["name"]: (row, run) for run in runs for row in run["results"]["rows"]}
     for name, label, unit in INTERFACES:
         row, run = rows[name]
