@@ -429,6 +429,7 @@ async def test_every_documented_path_is_there_and_answers_as_documented(caller: 
     bodies = {
         "acquire": ACQUIRE, "renew": grant, "release": grant, "check": grant, "force-release": ending,
         "change-metadata": {**grant, "metadata": {"value": "v"}},
+        "renew-many": {"locks": [grant]}, "release-many": {"locks": [grant]},
     }  # fmt: skip
 
     def fits(path: str, method: str, code: int, answer: Any) -> None:

@@ -259,10 +259,10 @@ class Renew(Request, tag=int(Op.RENEW), gc=True, dict=True):
     raw_leases: Raw
 
     @classmethod
-    def of_one(cls, request_id: int, resource: str, token: int) -> Renew:
-        """Return the renew of one lease, which need not be one that a client can name."""
-        renew = cls(request_id, Raw(encode([(resource, token)])))
-        renew.leases = ((resource, token),)
+    def of(cls, request_id: int, leases: Sequence[tuple[str, int]]) -> Renew:
+        """Return the renew of these leases, which need not be ones that a client can name."""
+        renew = cls(request_id, Raw(encode(leases)))
+        renew.leases = leases
         return renew
 
     @cached_property

@@ -41,14 +41,14 @@ async def renew(
 
     A shorter TTL is refused: a delayed request would cut a lease that a later one has promised (L8).
     """
-    renewal = r.Renew.of_one(0, grant.resource, grant.token)
+    renewal = r.Renew.of(0, [(grant.resource, grant.token)])
     for tried in range(CHANGES_TRIED_MAX):
         answer, sent_us = await client.call(renewal, caller, Priority.HOLDER, continues=tried > 0)
         (lease,) = errors.expect(answer, answers.Renewed).items
         if not isinstance(lease, answers.LeaseState) or lease.status != Status.OK:
             raise errors.renewal_refusal_of(lease)
         if ttl_ms is None or ttl_ms == lease.ttl_ms:
-            return _lease(grant, sent_us, lease.ttl_ms)
+            return lease_of(grant.resource, grant.token, sent_us, lease.ttl_ms)
         if not lease.ttl_ms:
             raise InvalidRequest("ttl: the lock lasts as long as its session; omit ttl", "ttl")
         if ttl_ms < lease.ttl_ms:
@@ -58,17 +58,18 @@ async def renew(
         change = r.ChangeTtl(0, grant.resource, grant.token, ttl_ms, lease.rev)
         answer, sent_us = await client.call(change, caller, Priority.HOLDER, continues=True)
         if answer.status == Status.OK:
-            return _lease(grant, sent_us, ttl_ms)
+            return lease_of(grant.resource, grant.token, sent_us, ttl_ms)
         # Otherwise the next renewal says what has become of the lease.
         if answer.status not in (Status.HELD, Status.NOT_HELD, Status.ENDING):
             raise errors.refusal_of(answer)
     raise NotServed(unknown=True, why="other requests keep changing the lease; try again")
 
 
-def _lease(grant: r.LeaseRequest, sent_us: int, ttl_ms: int) -> Lease:
+def lease_of(resource: str, token: int, sent_us: int, ttl_ms: int) -> Lease:
+    """Return a lease that counts from when the attempt that renewed it was sent."""
     ttl_us = ttl_ms * 1_000
     deadline_us = sent_us + ttl_us - margin_us(ttl_us) if ttl_us else None
-    return Lease(grant.resource, grant.token, deadline_us, ttl_ms)
+    return Lease(resource, token, deadline_us, ttl_ms)
 
 
 async def change_metadata(client: ShardClient, request: r.ChangeMetadata, caller: Caller) -> int:

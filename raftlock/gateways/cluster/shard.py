@@ -1,11 +1,12 @@
 """Sends callers' requests to one shard. Each raises `Refused` or `NotServed` if it fails.
 
-`grants` and `reads` build the operations that may take several requests on these.
+`grants`, `batches` and `reads` build the operations that may take several requests on these.
 """
 
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 from weakref import WeakValueDictionary
 
@@ -33,6 +34,8 @@ PAGES_PER_TENANT_MAX = 2
 """Lists and audit queries in flight. A node serves few at a time, and one tenant must not take them all."""
 TURN_TIMEOUT_S = ANSWER_TIMEOUT_S - 1
 """A page that was sent any later might time out, and pass on its turn, while the node still works on it."""
+LOCKS_PER_REQUEST = 16
+"""So many locks of a batch count as one more request in progress, which takes about as much memory."""
 
 
 class ShardHost(Protocol):
@@ -112,7 +115,7 @@ class ShardClient:
             return outcome
         if isinstance(outcome, errors.WaitTimedOut):
             await self._add_holder(outcome, terms, caller)
-        raise outcome if isinstance(outcome, Refused) else self._host.explain(self._number, outcome)
+        raise outcome if isinstance(outcome, Refused) else self.explain(outcome)
 
     def abandon(self, lease: Lease, caller: Caller) -> None:
         """Release in the background a grant that its caller will never hear of."""
@@ -158,6 +161,51 @@ class ShardClient:
         )
         return self._served(outcome), sent_us
 
+    async def call_all(
+        self,
+        requests: Sequence[r.Request],
+        caller: Caller,
+        locks_each: int = 1,
+        *,
+        until_s: float | None = None,
+    ) -> list[tuple[Answer | NotServed, int]]:
+        """`call` a holder's requests together, and return their failures instead of raising them.
+
+        With `until_s` they continue an operation that ends then, and are not shed.
+        """
+        try:
+            if until_s is None:
+                self._host.admit(self._number, caller, Priority.HOLDER)
+            link = self.link()
+        except NotServed as error:
+            return [(error, 0)] * len(requests)
+        replies: dict[int, tuple[Answer | NotServed, int]] = {}
+        done: asyncio.Future[None] = self._loop.create_future()
+        counted = 1 + len(requests) * locks_each // LOCKS_PER_REQUEST
+
+        def over(position: int, reply: Answer | NotServed, sent_us: int) -> None:
+            replies[position] = reply, sent_us
+            if len(replies) == len(requests):
+                self._calls -= counted
+                if not done.done():
+                    done.set_result(None)
+
+        self._calls += counted
+        sender = Sender(caller.principal, caller.address)
+        until_us = link.now_us + ANSWER_TIMEOUT_US if until_s is None else round(until_s * 1e6)
+        for position, request in enumerate(requests):
+            tell = partial(over, position)
+            link.send(sender, request, until_us, tell, is_urgent=True, locks=locks_each)
+        await done
+        for reply, _ in replies.values():
+            if isinstance(reply, NotServed):
+                self.explain(reply)
+        return [replies[position] for position in range(len(requests))]
+
+    def explain(self, error: NotServed) -> NotServed:
+        """Add to an error which shard it concerns, and why that has no link."""
+        return self._host.explain(self._number, error)
+
     async def ask[A: Answer](
         self,
         request: r.Request,
@@ -186,7 +234,7 @@ class ShardClient:
             await asyncio.wait_for(turn.acquire(), TURN_TIMEOUT_S)
         except TimeoutError:
             why = "this principal's earlier lists and audit queries are still in progress"
-            raise self._host.explain(self._number, NotServed(unknown=False, why=why)) from None
+            raise self.explain(NotServed(unknown=False, why=why)) from None
         finally:
             self._calls -= 1
         done = self._send(request, caller, Priority.ORDINARY, until_s - self.clock())
@@ -225,7 +273,7 @@ class ShardClient:
 
     def _served(self, outcome: Answer | NotServed) -> Answer:
         if isinstance(outcome, NotServed):
-            raise self._host.explain(self._number, outcome)
+            raise self.explain(outcome)
         return outcome
 
     async def watch(self, request: r.Watch, caller: Caller) -> ShardWatch:

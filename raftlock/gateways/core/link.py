@@ -16,7 +16,15 @@ from raftlock.gateways.core.calls import WEIGHT_SIZE, FairCalls
 from raftlock.gateways.core.errors import NotServed
 from raftlock.gateways.core.keyed import KeyedAcquire
 from raftlock.gateways.core.sessions import SESSION_TTL_MS, SessionPool
-from raftlock_wire.answers import Answer, GrantedEvent, Pushed, Renewed, TimeoutEvent, WatchedEvent
+from raftlock_wire.answers import (
+    Answer,
+    GrantedEvent,
+    LeaseAnswer,
+    Pushed,
+    Renewed,
+    TimeoutEvent,
+    WatchedEvent,
+)
 from raftlock_wire.keys import KeysWatched
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.link import Sender
@@ -93,19 +101,21 @@ class LinkSession(ClientSession):
         once: bool = False,
         patience_us: int = 0,
         size: int = 0,
+        locks: int = 1,
     ) -> Call:
         """Repeat a request from `now_us` on, until its answer is final or a refusal.
 
         One that `is_patient` also waits for its principal's rate of requests. `ends` sees each answer first, and
         may make it the outcome. With `once`, an attempt that gets no answer is the last. An attempt lasts at least
-        `patience_us`. A request that may be large needs its `size` in bytes.
+        `patience_us`. A request that may be large needs its `size` in bytes, and a RENEW the number of its `locks`.
         """
 
         def answered(call: Call, answer: Answer, sent_us: int) -> bool:
             if ends is not None and ends(answer):
                 reply(answer, sent_us)
                 return True
-            if isinstance(answer, Renewed) and not answer.final:
+            # A RENEW that has decided some leases is over: they count from this attempt, not from a later one.
+            if isinstance(answer, Renewed) and not answer.final and _is_undecided(answer):
                 call.refused_attempts += all(one.status != Status.UNKNOWN for one in answer.items)
                 return False
             if not must_retry(answer):
@@ -128,7 +138,7 @@ class LinkSession(ClientSession):
             is_urgent=is_urgent,
             once=once,
             patience_us=patience_us,
-            weight=1 + size // WEIGHT_SIZE,
+            weight=locks + size // WEIGHT_SIZE,
         )
         return self.calls.start(call, self.now_us)
 
@@ -216,3 +226,7 @@ class LinkSession(ClientSession):
         """Return when `tick` is next due, or None."""
         times = (super().next_deadline_us(), self.patience.next_us(), self._waits_end_us)
         return min((at_us for at_us in times if at_us is not None), default=None)
+
+
+def _is_undecided(answer: Renewed) -> bool:
+    return all(type(item) is LeaseAnswer for item in answer.items)

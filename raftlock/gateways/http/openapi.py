@@ -30,6 +30,7 @@ def _answers(name: str, *problems: int) -> dict[str, Any]:
 
 
 _WRITE = (400, 401, 403, 413, 415, 429, 503)
+_BATCH = (400, 401, 403, 413, 415, 503)
 _READ = (400, 401, 403, 429, 503)
 
 
@@ -136,6 +137,8 @@ def document() -> dict[str, Any]:
             ),
             f"{locks}/renew": _post("renew", "Renew a lock's lease", "Renewal", _answers("Granted", 409, *_WRITE)),
             f"{locks}/release": _post("release", "Release a lock", "Grant", _answers("Released", *_WRITE)),
+            f"{locks}/renew-many": _post("renewMany", "Renew the leases of many locks", "Grants", _answers("RenewedMany", *_BATCH)),
+            f"{locks}/release-many": _post("releaseMany", "Release many locks", "Grants", _answers("ReleasedMany", *_BATCH)),
             f"{locks}/check": _post("check", "Check whether a token holds a lock", "Grant", _answers("Checked", *_WRITE)),
             f"{locks}/force-release": _post(
                 "end", "Force-release a lock", "Ending", _answers("Ended", 409, *_WRITE)

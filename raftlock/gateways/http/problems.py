@@ -87,6 +87,10 @@ class Problem(Exception):
 
     def body(self) -> bytes:
         """Return the problem as JSON."""
+        return line(self.members())
+
+    def members(self) -> dict[str, Any]:
+        """Return the problem as an object."""
         kind = KINDS[self.kind]
         members: dict[str, Any] = {
             "type": URN + self.kind,
@@ -98,7 +102,7 @@ class Problem(Exception):
         }
         if self.retry_after_ms:
             members["retryAfterMs"] = self.retry_after_ms
-        return line({**members, **self.extra})
+        return members | self.extra
 
     def headers(self) -> dict[str, str]:
         """Return the headers that the status requires."""

@@ -49,6 +49,8 @@ def _body(kind: type[msgspec.Struct]) -> dict[str, Any]:
     if token := schema["properties"].get("lockToken"):
         types = [token["type"]] if "lockToken" in schema["required"] else token["type"]
         token |= {"type": [*types, "string"], "pattern": "^[0-9]{1,16}$"}
+    if locks := schema["properties"].get("locks"):
+        locks["items"] = _body(structs.Grant)
     ignored = "|".join(sorted(KNOWN_FIELDS - schema["properties"].keys()))
     return {
         **schema,
@@ -363,3 +365,15 @@ SCHEMAS: dict[str, Any] = {
     "Health": {"type": "object", "properties": {"status": {"type": "string"}}},
     "Status": {"type": "object", "properties": {"id": {"type": "integer"}}},
 }
+
+
+def _batch(success: str) -> dict[str, Any]:
+    outcomes = {
+        "type": "array",
+        "items": {"oneOf": [SCHEMAS[success], SCHEMAS["Problem"]]},
+        "description": "For each lock of the request, in order: the response that it would have had alone.",
+    }
+    return _object({"locks": outcomes})
+
+
+SCHEMAS |= {"RenewedMany": _batch("Granted"), "ReleasedMany": _batch("Released")}

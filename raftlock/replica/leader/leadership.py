@@ -235,7 +235,7 @@ class Leadership:
         self, table: LockTable, origin: ClientConnection, request: Request, receipt_us: int
     ) -> None:
         if type(request) is KeepLease:
-            request = Renew.of_one(request.id, "", table.keys.lease_tokens.get(request.lease, 0))
+            request = Renew.of(request.id, [("", table.keys.lease_tokens.get(request.lease, 0))])
         if type(request) is Renew:
             self.requests += request.lease_count - 1
             origin.tenant.requests += request.lease_count - 1

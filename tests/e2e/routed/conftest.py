@@ -19,6 +19,7 @@ HANG_S = 60
 ANSWERS = {
     "acquire": "Granted", "renew": "Granted", "release": "Released", "check": "Checked",
     "force-release": "Ended", "change-metadata": "MetadataChanged",
+    "renew-many": "RenewedMany", "release-many": "ReleasedMany",
 }  # fmt: skip
 VALIDATORS = {name: jsonschema.Draft202012Validator(schema) for name, schema in SCHEMAS.items()}
 
@@ -52,6 +53,13 @@ class Api:
         granted = await self.acquire(name, owner, **terms)
         assert granted["success"], granted
         return {"resourceId": name, "lockToken": granted["lockToken"]}
+
+    async def many(self, operation, *grants):
+        """Return the elements of the response to a batch."""
+        locks = (await self.post(f"{operation}-many", {"locks": grants}))["locks"]
+        return [
+            one if one["success"] else one | {"type": one["type"].split(":")[-1]} for one in locks
+        ]
 
     async def get(self, schema, path, **query):
         return await self._json(schema, "GET", path, params=query or None)

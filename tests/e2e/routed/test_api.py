@@ -33,6 +33,32 @@ async def test_any_node_serves_every_operation_on_any_name(shards, via):
         assert (await via(1).lock(name))["forcings"][0]["forcedBy"] == "ops"
 
 
+async def test_each_lock_of_a_batch_is_answered_as_it_would_be_alone(shards, via):
+    """A name that the caller may not read would hide the others' details, if they shared its RENEW."""
+    api, ops = via(0, KEYS["billing"]), via(1)
+    own = [await api.hold(name, ttl=30) for name in shards.names("billing/batch")]
+    forced, ending = [await api.hold(shards.name_on(1, f"billing/{stem}")) for stem in "fe"]
+    await ops.post("force-release", forced | {"reason": "stuck", "now": True})
+    await ops.post("force-release", ending | {"reason": "stuck"})
+    foreign, hidden = [await ops.hold(shards.name_on(1, s)) for s in ("billing/ops", "secret")]
+    grants = [hidden, *own, forced, foreign, ending, own[0]]
+
+    def steady(body):
+        return {k: v for k, v in body.items() if k not in ("expiresAt", "expiresInMs", "requestId")}
+
+    renewed = await api.many("renew", *grants)
+    alone = [await api.post("renew", grant) for grant in grants]
+    released = await api.many("release", *grants)
+
+    assert list(map(steady, renewed)) == list(map(steady, alone))
+    kinds = ["not-held", None, None, None, "not-held", "forbidden", "ending", None]
+    assert [one.get("type") for one in renewed] == kinds
+    assert renewed[4]["forcing"]["forcedBy"] == released[4]["forcing"]["forcedBy"] == "ops"
+    ended = [False, True, True, True, False, "forbidden", True, True]
+    assert [one.get("type", one.get("released")) for one in released] == ended
+    assert [(await ops.post("check", one))["held"] for one in grants[:4]] == [True, *[False] * 3]
+
+
 async def test_claims_need_one_placement_key(shards, via):
     key = shards.name_on(1, "order")
     together = [{"resourceId": f"{{{key}}}:{part}"} for part in ("pay", "ship")]

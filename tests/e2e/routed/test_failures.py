@@ -89,9 +89,11 @@ async def test_a_shard_that_is_down_affects_only_its_names(tmp_path, how):
             await events.through("synced")
 
             remote.signal(1, how)
-            await api.hold(own)
+            mine = await api.hold(own, ttl=60)
             await api.shown("Shard 1 Unreachable", "Shard 0 Healthy")
-            *problems, page, search, seen = await asyncio.gather(
+            renewed, released, *problems, page, search, seen = await asyncio.gather(
+                api.many("renew", grant, mine),
+                api.many("release", grant | {"lockToken": 1}, mine | {"lockToken": 1}),
                 waiter,
                 api.acquire(name),
                 api.get("Locks", "/api/v1/locks"),
@@ -103,6 +105,10 @@ async def test_a_shard_that_is_down_affects_only_its_names(tmp_path, how):
 
         assert [problem["outcome"] for problem in problems] == ["unknown", *["not_taken"] * 3]
         assert all(problem["detail"].startswith("shard 1: ") for problem in problems)
+        for down, up in (renewed, released):
+            assert (down["status"], down["detail"][:9], up["success"]) == (503, "shard 1: ", True)
+        # The lease has been running while the response waited for the other shard.
+        assert 0 < renewed[1]["expiresInMs"] < 56_000
         assert seen == [("granted", own), ("closed", "disconnected")]
         assert ("shard 1: " in page, own in search) == (True, True)
         assert len((await api.get("Locks", "/api/v1/locks", shard=0))["locks"]) == 1

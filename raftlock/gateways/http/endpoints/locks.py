@@ -1,22 +1,24 @@
 """The lock endpoints, which translate between JSON and the protocol's records. `openapi` describes them."""
 
 import time
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from raftlock.gateways import callers
 from raftlock.gateways.backend import Backend
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster import grants, reads
+from raftlock.gateways.cluster import batches, grants, reads
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.acquire import Lease, Terms
+from raftlock.gateways.core.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.http import views
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.parsing import bodies, decoding, fields, queries
-from raftlock.gateways.http.problems import Problem, bad_field, line
+from raftlock.gateways.http.problems import Problem, bad_field, line, problem_of
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
 from raftlock.gateways.merge import lists
 from raftlock.gateways.net.http1 import BadBody, BodyTooLarge, Request, Response, header_lines
-from raftlock_wire.answers import NotHeld
+from raftlock_wire.answers import Answer, NotHeld
 from raftlock_wire.limits import HTTP_BODY_SIZE_MAX
 from raftlock_wire.requests import Check, Release
 from raftlock_wire.status import Status
@@ -42,6 +44,8 @@ class LockHandlers:
         routes.add(POST, f"{PREFIX}/acquire", self.acquire)
         routes.add(POST, f"{PREFIX}/renew", self.renew)
         routes.add(POST, f"{PREFIX}/release", self.release)
+        routes.add(POST, f"{PREFIX}/renew-many", self.renew_many)
+        routes.add(POST, f"{PREFIX}/release-many", self.release_many)
         routes.add(POST, f"{PREFIX}/check", self.check)
         routes.add(POST, f"{PREFIX}/force-release", self.force_release)
         routes.add(POST, f"{PREFIX}/change-metadata", self.change_metadata)
@@ -93,8 +97,38 @@ class LockHandlers:
         """POST …/release."""
         release, caller = bodies.grant(await read(request), Release), await caller_of(request)
         found = await grants.release(self._router.of(release.resource), release, caller)
-        released = found.status == Status.OK
-        return answer({"success": True, "released": released, **views.if_forced(found)})
+        return answer(_release_json(found))
+
+    async def renew_many(self, request: Request) -> Response:
+        """POST …/renew-many."""
+        wanted, caller = bodies.grants(await read(request)), await caller_of(request)
+        outcomes = await batches.renew(self._router.of, wanted, caller)
+        return self._answer_each(outcomes, self._lease_json)
+
+    async def release_many(self, request: Request) -> Response:
+        """POST …/release-many."""
+        wanted, caller = bodies.grants(await read(request)), await caller_of(request)
+        outcomes = await batches.release(self._router.of, wanted, caller)
+        return self._answer_each(outcomes, _release_json)
+
+    def _answer_each[T](
+        self, outcomes: Sequence[T | Refused | NotServed], show: Callable[[T], dict[str, Any]]
+    ) -> Response:
+        """Answer a batch. If this gateway has turned all of it away, fail as a whole, so that a proxy can try another."""
+        if isinstance(first := outcomes[0], NotServed):
+            kind = NotServed if self._router.is_stopping else Overloaded
+            if all(isinstance(one, kind) and not one.unknown for one in outcomes):
+                raise first
+        locks = []
+        for outcome in outcomes:
+            if isinstance(outcome, (Refused, NotServed)):
+                locks.append(problem_of(outcome).members())
+                continue
+            try:
+                locks.append(show(outcome))
+            except Problem as problem:
+                locks.append(problem.members())
+        return answer({"locks": locks})
 
     async def change_metadata(self, request: Request) -> Response:
         """POST …/change-metadata."""
@@ -173,6 +207,10 @@ class LockHandlers:
             body["expiresInMs"] = left_ms
             body["expiresAt"] = time.time_ns() // 1_000_000 + left_ms
         return body
+
+
+def _release_json(found: Answer) -> dict[str, Any]:
+    return {"success": True, "released": found.status == Status.OK, **views.if_forced(found)}
 
 
 def _resource_of(request: Request) -> str:

@@ -50,6 +50,17 @@ def grant[R: LeaseRequest](given: dict[str, Any], kind: type[R]) -> R:
     return kind(0, body.resource_id, body.lock_token)
 
 
+def grants(given: dict[str, Any]) -> list[tuple[str, int]]:
+    """Read the parsed body of a batch: the name and the token of each lock."""
+    if type(locks := given.get("locks")) is list and len(locks) <= limits.RENEW_ITEMS_MAX:
+        locks = [
+            _known(one, structs.Grant, f"locks[{position}].") if type(one) is dict else one
+            for position, one in enumerate(locks)
+        ]
+        given = {**given, "locks": locks}
+    return [(one.resource_id, one.lock_token) for one in _read(given, structs.Grants).locks]
+
+
 def renewal(given: dict[str, Any]) -> tuple[LeaseRequest, int | None]:
     """Read the parsed body of a renew: the grant, and the TTL in milliseconds if it states one."""
     body = _read(given, structs.Renewal)
@@ -100,12 +111,17 @@ def bearer(header: str | None) -> str | None:
 
 
 def _read[T: Struct](given: dict[str, Any], kind: type[T]) -> T:
-    """Convert a body. Refuse a name that the API does not have: it is probably misspelt."""
+    return convert(_known(given, kind), kind)
+
+
+def _known(given: dict[str, Any], kind: type[Struct], path: str = "") -> dict[str, Any]:
+    """Return an object with its token as a number. Refuse a name that the API does not have: it is probably misspelt."""
     if not KNOWN_FIELDS.issuperset(given):
-        fields.only([name for name in given if name not in KNOWN_FIELDS], tuple(fields_of(kind)))
+        unknown = [name for name in given if name not in KNOWN_FIELDS]
+        fields.only(unknown, tuple(fields_of(kind)), path=path)
     if type(token := given.get("lockToken")) is str and "lockToken" in fields_of(kind):
-        given = {**given, "lockToken": fields.number(token, "lockToken", limits.NUMBER_MAX)}
-    return convert(given, kind)
+        return {**given, "lockToken": fields.number(token, f"{path}lockToken", limits.NUMBER_MAX)}
+    return given
 
 
 def _claims(body: structs.Acquire) -> Claims:

@@ -11,6 +11,7 @@ CLAIMS = (
     f"an array of 1 to {limits.CLAIMS_MAX} objects, each with a distinct resourceId "
     "and optionally shared, limit and weight"
 )
+GRANTS = f"an array of 1 to {limits.RENEW_ITEMS_MAX} objects, each with resourceId and lockToken"
 WAIT_S_DEFAULT = 30
 
 
@@ -155,6 +156,15 @@ class Grant(Struct, rename="camel"):
     lock_token: Token
 
 
+class Grants(Struct):
+    """Grants to renew or release, each with its own outcome."""
+
+    locks: Annotated[
+        list[Grant],
+        Meta(min_length=1, max_length=limits.RENEW_ITEMS_MAX, extra={"allowed": GRANTS}),
+    ]
+
+
 class Renewal(Grant):
     """A renewal, which may lengthen the TTL."""
 
@@ -177,4 +187,4 @@ class Ending(Struct, rename="camel", kw_only=True):
     now: Now = False
 
 
-BODIES = (Acquire, Grant, Renewal, MetadataChange, Ending)
+BODIES = (Acquire, Grant, Grants, Renewal, MetadataChange, Ending)

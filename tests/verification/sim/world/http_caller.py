@@ -8,7 +8,7 @@ from itertools import count
 
 from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.gateways.callers import Caller
-from raftlock.gateways.cluster import grants
+from raftlock.gateways.cluster import batches, grants
 from raftlock.gateways.core.acquire import Lease, Terms
 from raftlock.gateways.core.errors import Contended, NotServed, Refused
 from raftlock_wire.requests import Claim, Release
@@ -188,7 +188,15 @@ class HttpCaller:
             lease = await grants.renew(worker.shard, grant, caller, ttl_ms)
             return self._in_true_time(gateway, lease)
 
-        lease = await gateway.call(renew)
+        async def renew_among_others(worker: Worker) -> Lease:
+            wanted = [(handle.resource, handle.token), (f"{handle.resource}?", handle.token)]
+            outcome, _ = await batches.renew(lambda _: worker.shard, wanted, caller)
+            if not isinstance(outcome, Lease):
+                raise outcome
+            return self._in_true_time(gateway, outcome)
+
+        is_batch = ttl_ms is None and self._rng.random() < 0.5
+        lease = await gateway.call(renew_among_others if is_batch else renew)
         if self.believes(handle):
             handle.own_deadline_us = max(handle.own_deadline_us, lease.deadline_us or 0)
             self._monitor.counts_on(self)
