@@ -353,6 +353,8 @@ class Components:
             proposer=self.proposer,
             members=self.members,
             upgrades=self._upgrades,
+            versions=self.versions,
+            clients=self.clients,
             admission=self.admission,
             on_new_leader=(
                 self.removal.leader_known,

@@ -2,11 +2,12 @@
 
 from collections.abc import Callable, Sequence
 
-from raftlock.raft import Message, Raft, Ready
+from raftlock.raft import AppendEntries, Message, Raft, Ready
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.admission import Admission
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.apply.completions import Completions
+from raftlock.replica.clients.connections import Clients
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import Effects, PeerFrame
@@ -16,6 +17,8 @@ from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.members.membership import Members
 from raftlock.replica.members.upgrades import Upgrades
+from raftlock.replica.members.versions import MemberVersions
+from raftlock.replica.peer_messages import COMPRESS_SIZE_MIN, COMPRESSED_SINCE
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NO_NODE, Index, NodeId
 from raftlock_wire.requests import Genesis, ShardGenesis
@@ -40,6 +43,8 @@ class Consensus:
         proposer: Proposer,
         members: Members,
         upgrades: Upgrades,
+        versions: MemberVersions,
+        clients: Clients,
         admission: Admission,
         on_new_leader: Sequence[Callable[[], None]],
         effects: Effects,
@@ -54,6 +59,8 @@ class Consensus:
         self._proposer = proposer
         self._members = members
         self._upgrades = upgrades
+        self._versions = versions
+        self._clients = clients
         self._on_new_leader = on_new_leader
         self._admission = admission
         self._effects = effects
@@ -85,10 +92,15 @@ class Consensus:
         if ready.write is not None:
             self._log_writer.write(ready.write, now_us)
         encoded: Message | None = None
-        payload = b""
+        plain = small = b""
         for outgoing in ready.messages:
             if outgoing.message is not encoded:
-                encoded, payload = outgoing.message, peer_messages.encode(outgoing.message)
+                encoded = outgoing.message
+                plain = small = peer_messages.encode(encoded)
+                if len(plain) >= COMPRESS_SIZE_MIN and self._may_compress(encoded):
+                    small = peer_messages.compress(plain)
+            is_small = small is not plain and self._versions.supports(outgoing.to, COMPRESSED_SINCE)
+            payload = small if is_small else plain
             self._log_writer.send(PeerFrame(outgoing.to, payload), outgoing.after_write)
         if ready.committed:
             self._applier.committed(ready.committed)
@@ -103,6 +115,18 @@ class Consensus:
         if (ready.term, ready.leader_id) != self._leader_seen:
             self._leader_seen = (ready.term, ready.leader_id)
             self._leader_changed()
+
+    def _may_compress(self, message: Message) -> bool:
+        """Return whether a message has only new entries, whose compressed size tells no client a secret.
+
+        A client that shares entries with another can guess at the other's names, metadata and values,
+        and see in the metrics which guess compresses best. A holder can also plant its guess in a
+        lock's name, which the leader logs at the expiry. So all of them must be allowed to read everything.
+        """
+        if not isinstance(message, AppendEntries):
+            return False
+        principals, access = self._proposer.principals_in(message.entries), self._clients.access
+        return principals is not None and (access is None or access.hides_nothing_from(principals))
 
     def _answer_reads(self, _now_us: int) -> None:
         if not self._round_confirmed:

@@ -4,6 +4,7 @@ Each message is a msgpack array that starts with a code. A link carries them onl
 hello, and is closed at the first frame that does not decode.
 """
 
+from compression import zstd
 from typing import Annotated, Any, NamedTuple, get_args
 
 from msgspec import Meta, MsgspecError
@@ -50,6 +51,13 @@ TIMEOUT_NOW = 7
 PROBE = 8
 """The fields of APPEND_ENTRIES, then prev_log_wall_us."""
 LOG_LOST = 9
+COMPRESSED = 10
+"""[10, bytes]: an APPEND_ENTRIES or a PROBE, as one Zstandard frame that states its size"""
+COMPRESSED_SINCE = 12
+"""Builds that support this state machine version understand COMPRESSED."""
+COMPRESS_SIZE_MIN = 384
+"""A smaller message saves less than a tenth of its bytes."""
+COMPRESS_SIZE_MAX = 1 << 20
 FORWARD = 16
 """[16, [[conn_id, principal, address, frame], ...]]: client requests, forwarded at most once (R7)"""
 FORWARD_RESULT = 17
@@ -123,6 +131,7 @@ _SHAPES: dict[int, Any] = {
     TIMEOUT_NOW: tuple[int, _N],
     PROBE: tuple[int, _N, _N, _N, _N, _Entries, _N, _N, _N],
     LOG_LOST: tuple[int, _N, _N, _N],
+    COMPRESSED: tuple[int, bytes],
     AUDIT_NEEDS: tuple[int, Annotated[tuple[_N, ...], Meta(max_length=MEMBERS_MAX)]],
     FORWARD: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
     FORWARD_LINK: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
@@ -148,6 +157,8 @@ _KINDS: dict[int, type[Message]] = {
 }
 """Messages whose fields follow the code unchanged."""
 _CODES = {kind: code for code, kind in _KINDS.items()}
+_COMPRESSOR = zstd.ZstdCompressor(level=1)
+"""Shared to reuse its memory. Every call ends a frame, so no message refers to an earlier one."""
 
 
 def encode(message: Message) -> bytes:
@@ -157,6 +168,14 @@ def encode(message: Message) -> bytes:
     if isinstance(message, AppendEntriesResult):
         return _encode_result(message)
     return pack_own((_CODES[type(message)], *astuple(message)))
+
+
+def compress(payload: bytes) -> bytes:
+    """Return an encoded AppendEntries as COMPRESSED, or unchanged if it is too large or does not shrink."""
+    if len(payload) > COMPRESS_SIZE_MAX:
+        return payload
+    compressed = pack_own((COMPRESSED, _COMPRESSOR.compress(payload, _COMPRESSOR.FLUSH_FRAME)))
+    return min(payload, compressed, key=len)
 
 
 def encode_forward(frames: list[tuple[int, str, str, bytes]], code: int = FORWARD) -> bytes:
@@ -217,6 +236,8 @@ def decode(payload: bytes) -> Message | Forwarded:
         return _decode_append(fields)
     if code == APPEND_ENTRIES_RESULT:
         return _decode_result(fields)
+    if code == COMPRESSED:
+        return decode(_decompress(fields[0]))
     if code == FORWARD_RESULT:
         results = tuple([(conn_id, _messages(frame)) for conn_id, frame in fields[0]])
         match results:
@@ -231,6 +252,22 @@ def decode(payload: bytes) -> Message | Forwarded:
         named["meta"] = meta = SnapshotMeta(*named["meta"])
         decode_membership(meta.membership)
     return kind(**named)
+
+
+def _decompress(data: bytes) -> bytes:
+    decompressor = zstd.ZstdDecompressor()
+    try:
+        size = zstd.get_frame_info(data).decompressed_size
+        if size is None or size > COMPRESS_SIZE_MAX:
+            raise BadFrame(f"a compressed message must state a size of at most {COMPRESS_SIZE_MAX}")
+        payload = decompressor.decompress(data, size + 1)
+    except zstd.ZstdError as error:
+        raise BadFrame(f"a compressed message is corrupt: {error}") from error
+    if not decompressor.eof or decompressor.unused_data:
+        raise BadFrame("a compressed message is not one whole frame")
+    if len(payload) < 2 or payload[1] not in (APPEND_ENTRIES, PROBE):
+        raise BadFrame("only entries may be compressed")
+    return payload
 
 
 def _transfer_state(values: list[Any]) -> TransferState:

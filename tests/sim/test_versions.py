@@ -5,6 +5,9 @@ from dataclasses import replace
 import pytest
 
 from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, Versions
+from raftlock.replica import consensus
+from raftlock.replica.peer_messages import COMPRESSED
+from raftlock.replica.replica import Replica
 from raftlock.upgrade.forwarding import LINKS_SINCE
 from tests.verification.checks.probes import watching
 from tests.verification.sim.bounds import small_bounds
@@ -129,6 +132,27 @@ def test_keyed_acquires_take_two_steps_until_the_last_node_supports_them():
 
     assert (before, outcomes_before) == (([LINKS_SINCE - 1] * 3, True), 0)
     assert model.state.keyed
+
+
+def test_entries_are_compressed_only_for_upgraded_nodes(monkeypatch):
+    receivers, peer_frame = set(), Replica.peer_frame
+
+    def receive(replica, peer, payload):
+        if payload[1] == COMPRESSED:
+            receivers.add(replica.config.node_id)
+        return peer_frame(replica, peer, payload)
+
+    monkeypatch.setattr(Replica, "peer_frame", receive)
+    # Few simulated entries are large enough otherwise.
+    monkeypatch.setattr(consensus, "COMPRESS_SIZE_MIN", 64)
+    upgrade = Upgrade(1, 2, before_links=True)
+    upgrade.run(3)
+    before = set(receivers)
+    upgrade.upgrade(3, VERSIONS)
+    upgrade.run(3)
+
+    assert before in ({1}, {2}, {1, 2})
+    assert 3 in receivers
 
 
 def test_node_can_be_downgraded_before_the_version_switch() -> None:

@@ -1,6 +1,6 @@
 """Authorization: whose an access key is, and which requests the access file's rules allow."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks.operations import OPERATIONS, Permission
@@ -78,6 +78,7 @@ class Access:
         self.issuers = issuers
         self.quotas = quotas
         self._who = WhoIndex((rule.who, number) for number, rule in enumerate(rules))
+        self._confines_holders = any(LOCK in rule.may and "" not in rule.locks for rule in rules)
         self._granted: dict[tuple[int, ...], tuple[Rights, bool]] = {}
         """By the rules that match: their rights, and whether those may have placeholders. It has at
         most one item for each entry of a `who`, however many principals there are."""
@@ -111,6 +112,10 @@ class Access:
             read=own_prefixes(rights.read, name),
             force=own_prefixes(rights.force, name),
         )
+
+    def hides_nothing_from(self, names: Iterable[str]) -> bool:
+        """Return whether these clients, and all that may acquire a lock, may read every lock."""
+        return not self._confines_holders and all(self.rights(name).reads_all for name in names)
 
     def granted_to(self, name: str) -> Rights:
         """Return the rights of a name or a pattern, with the placeholders as they are written."""

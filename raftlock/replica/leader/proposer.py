@@ -1,6 +1,6 @@
 """Proposes a leader's batches to Raft, and starts its ReadIndex rounds."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from raftlock.locks import Applied, LockTable
 from raftlock.raft import Raft, Role
@@ -11,7 +11,7 @@ from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.telemetry.counters import Counters
-from raftlock_wire.entry import EntryKind
+from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index
 
 STAMP_EVERY_US = 500_000
@@ -203,6 +203,15 @@ class Proposer:
             stamp_us=self._clock.stamp_us,
             wall_us=max(self._clock.wall_us, self._raft.last_wall_us),
         )
+
+    def principals_in(self, entries: Iterable[Entry]) -> set[str] | None:
+        """Return whose requests these entries hold, or None unless all are unapplied batches."""
+        principals: set[str] = set()
+        for entry in entries:
+            if (batch := self._batches.get(entry.index)) is None:
+                return None
+            principals |= {run[0] for one in batch.groups if one.origin for run in one.contents}
+        return principals
 
     def applied(self, index: Index) -> Batch | None:
         """Remove and return the batch of an entry, or None if this leader did not propose it."""

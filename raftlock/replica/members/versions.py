@@ -29,6 +29,10 @@ class MemberVersions:
         """Return whether a member has sent a hello since its last link was lost."""
         return peer in self._announced
 
+    def supports(self, peer: NodeId, version: int) -> bool:
+        """Return whether a member has announced at least this version since its last link was lost."""
+        return self._announced.get(peer, 0) >= version
+
     def lost(self, peer: NodeId) -> None:
         """Forget a member whose link is lost, since it may reconnect with an older build."""
         self._announced.pop(peer, None)

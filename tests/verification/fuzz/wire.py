@@ -4,6 +4,8 @@ import json
 from collections.abc import Container, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from raftlock.gateways.http.parsing import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.locks import VERSIONS, LockTable, listing
@@ -288,6 +290,7 @@ def _peer_seeds() -> list[bytes]:
     )  # fmt: skip
     return [
         *(peer_messages.encode(message) for message in messages),
+        peer_messages.compress(peer_messages.encode(replace(messages[2], entries=entries * 4))),
         peer_messages.encode_forward([(1, "", "h:1", pack([REQUESTS[5]])), (2, "p", "h:2", b"")]),
         peer_messages.encode_forward([(1, "p", "h:1", b"")], peer_messages.FORWARD_LINK),
         peer_messages.encode_forward_result([(1, pack([1, (5, 0, True)]))]),
