@@ -27,6 +27,7 @@ from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.order import LINK, SERVING, Note, Order, Sampled, State, Supervision
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.identity.authenticator import AccessAuthenticator
+from raftlock.server.identity.tokens import ON_A_GATEWAY, ON_A_NODE
 from raftlock.server.log_throttle import NODE_LOG, LogThrottle
 from raftlock.server.net.certificates import Certificates, GatewayCertificates
 from raftlock.server.net.listening import Listener, serve_on
@@ -67,7 +68,7 @@ class Worker:
         self._order = order
         self._supervisor = supervisor
         self._certificates = _certificates_of(order)
-        self._authenticator = AccessAuthenticator()
+        self._authenticator = AccessAuthenticator(ON_A_GATEWAY if order.is_separate else ON_A_NODE)
         self._access = None
         if order.access:
             from raftlock.server.config.access_file import AccessFile

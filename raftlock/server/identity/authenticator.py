@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from raftlock.gateways.callers import Caller, InvalidCredentials, VerificationUnavailable
 from raftlock.replica.access.principals import UNKNOWN_KEY, digest_of
 from raftlock.server.identity.key_ring import Key
-from raftlock.server.identity.tokens import Samples, Tokens, Undecided, Verdict
+from raftlock.server.identity.tokens import ON_A_NODE, Budget, Samples, Tokens, Undecided, Verdict
 from raftlock.server.identity.verifier import NOT_REFRESHED, REVOKED, Refusal, Verified
 from raftlock_wire.ids import is_jwt
 from raftlock_wire.limits import AUTH_SIZE_MAX
@@ -31,8 +31,10 @@ class _ApiKey(NamedTuple):
 class AccessAuthenticator:
     """The `Authenticator` of a gateway's worker. Create it inside the event loop."""
 
-    def __init__(self, *, clock: Callable[[], float] = time.monotonic) -> None:
-        self._tokens = Tokens(clock=clock, review=self._end_revoked)
+    def __init__(
+        self, budget: Budget = ON_A_NODE, *, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._tokens = Tokens(budget, clock=clock, review=self._end_revoked)
         self._access: Access | None = None
         self._blocks: dict[Hashable, set[asyncio.Timeout]] = {}
         """The open `while_valid` blocks by `Caller.key`, so that a review visits keys and not callers."""
@@ -135,8 +137,9 @@ class AccessAuthenticator:
 
 def _bearer(verdict: Verdict, address: str, certificate: str, token: str) -> Caller:
     if isinstance(verdict, Verified):
-        principal, expires_s, key = verdict
-        return Caller(principal, address, certificate, token, key, expires_s)
+        return Caller(
+            verdict.principal, address, certificate, token, verdict.key, verdict.expires_s
+        )
     if isinstance(verdict, Undecided):
         raise VerificationUnavailable(*verdict)
     raise InvalidCredentials(*verdict)

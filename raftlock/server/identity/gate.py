@@ -16,7 +16,7 @@ from raftlock.replica.access.principals import TokenVerdict, digest_of
 from raftlock.replica.clients.decode import decode_frame
 from raftlock.replica.replica import CLOSED_AT_ONCE, Replica
 from raftlock.server.identity.admitted import Admitted
-from raftlock.server.identity.tokens import Pending, Samples, Tokens, Undecided, Verdict
+from raftlock.server.identity.tokens import ON_A_NODE, Pending, Samples, Tokens, Undecided, Verdict
 from raftlock.server.identity.verifier import NOT_REFRESHED, REVOKED, Refusal, Verified
 from raftlock.transport.ports import ClientPort
 from raftlock_wire import limits
@@ -54,7 +54,7 @@ class TokenGate:
 
     def __init__(self, node: GateHost, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._node = node
-        self._tokens = Tokens(clock=clock, review=self._close_ended)
+        self._tokens = Tokens(ON_A_NODE, clock=clock, review=self._close_ended)
         self._access: Access | None = None
         self._new: set[int] = set()
         self._held: dict[int, _Held] = {}

@@ -20,10 +20,25 @@ PENDING_MAX = 16_384
 so that a host which fills the queue keeps no other host out."""
 GIVEN_UP_AT_ONCE = 1_000
 """In one check. Each may close a connection, and thousands of those would stall the loop."""
-SLICE_S = 0.002
-"""The time spent on verification in one iteration of the event loop."""
-INVALID_SHARE = 0.1
-"""The share of the event loop's time that tokens which are not accepted can take."""
+
+
+class Budget(NamedTuple):
+    """What a process may spend on tokens."""
+
+    cached_max: int
+    """Verified tokens that are remembered, at about 400 bytes each."""
+    slice_s: float
+    """The time spent on verification in one iteration of the event loop."""
+    invalid_share: float
+    """The share of the event loop's time that tokens which are not accepted can take."""
+
+
+ON_A_NODE = Budget(cached_max=65_536, slice_s=0.002, invalid_share=0.1)
+"""For a node and its own gateway, which take their CPU time and memory from the lock table."""
+ON_A_GATEWAY = Budget(cached_max=300_000, slice_s=0.000_5, invalid_share=1.0)
+"""A separate gateway never rests, because valid tokens queue among the invalid ones. Each iteration
+also serves all requests that are ready, so verified callers lose only a short slice to a flood.
+"""
 
 
 class Undecided(NamedTuple):
@@ -52,15 +67,20 @@ class Pending:
 class Tokens:
     """The trusted issuers of a node or gateway, and the tokens that wait to be verified."""
 
-    def __init__(self, *, clock: Callable[[], float], review: Callable[[], None]) -> None:
+    def __init__(
+        self, budget: Budget, *, clock: Callable[[], float], review: Callable[[], None]
+    ) -> None:
         """`review` ends the use of tokens that are no longer valid.
 
         It is called every CHECK_EVERY_S, and as soon as a key may have been removed.
         """
         self._clock = clock
         self._review = review
+        self._budget = budget
         self._loop = asyncio.get_running_loop()
-        self.verifier = Verifier(clock=clock, keys_loaded=self._keys_loaded)
+        self.verifier = Verifier(
+            clock=clock, keys_loaded=self._keys_loaded, cached_max=budget.cached_max
+        )
         self.pending: OrderedDict[Pending, None] = OrderedDict()
         """In the order of `until_s`."""
         self._queues: OrderedDict[str, OrderedDict[Pending, None]] = OrderedDict()
@@ -141,14 +161,14 @@ class Tokens:
 
     def _schedule(self) -> None:
         # One slice of invalid tokens is free, so that a single one delays nobody.
-        rest_s = self._rested_s - self._clock() - SLICE_S / INVALID_SHARE
+        rest_s = self._rested_s - self._clock() - self._budget.slice_s / self._budget.invalid_share
         if rest_s > 0:
             self._working = self._loop.call_later(rest_s, self._work)
         else:
             self._working = self._loop.call_soon(self._work)
 
     def _work(self) -> None:
-        until_s = self._clock() + SLICE_S
+        until_s = self._clock() + self._budget.slice_s
         while self._queues:
             host, queue = next(iter(self._queues.items()))
             self._queues.move_to_end(host)
@@ -170,7 +190,7 @@ class Tokens:
             self._counts["verified"] += cached is None
         else:
             took_s = self._clock() - began_s
-            self._rested_s = max(self._rested_s, began_s) + took_s / INVALID_SHARE
+            self._rested_s = max(self._rested_s, began_s) + took_s / self._budget.invalid_share
         if isinstance(verdict, KeyAwaited):
             pending.awaits = verdict.ring
         else:

@@ -3,29 +3,31 @@
 PyJWT is imported on first use, since a gateway without issuers starts much sooner without it.
 """
 
+import base64
+import json
 import math
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+import msgspec
+
 from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity.jwks import ALGORITHMS
 from raftlock.server.identity.key_ring import Key, KeyRing
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
-CACHED_MAX = 65_536
-"""Verified tokens that are remembered, at about 400 bytes each."""
 REFUSED_MAX = 4_096
-"""The same for refused tokens, which clients tend to send again and again. They evict no valid one."""
+"""Refused tokens that are remembered, since clients tend to send them again. They evict no valid one."""
 CLOCK_SKEW_S = 30
 """How far ahead of this node's clock `nbf` may be. `exp` gets no such allowance."""
 KEYS_TRIED_MAX = 8
 """For a token that does not name its key."""
 
 
-class Verified(NamedTuple):
-    """A valid token."""
+class Verified(msgspec.Struct, frozen=True, gc=False):
+    """A valid token. It is in no cycle, so the garbage collector need not visit a cache full of them."""
 
     principal: str
     expires_s: float
@@ -71,12 +73,18 @@ _NO_EXPIRY = Refusal("token_claim", "the token has no valid expiry time (exp)")
 class Verifier:
     """The issuers that a node or gateway trusts, and the tokens that it has verified lately."""
 
-    def __init__(self, *, clock: Callable[[], float], keys_loaded: Callable[[], None]) -> None:
+    def __init__(
+        self, *, clock: Callable[[], float], keys_loaded: Callable[[], None], cached_max: int
+    ) -> None:
         self._clock = clock
+        self._cached_max = cached_max
         self._keys_loaded = keys_loaded
         self.rings: dict[str, KeyRing] = {}
         """By the value of `iss`."""
-        self._cache: OrderedDict[str, Verified] = OrderedDict()
+        self._caches: dict[str, OrderedDict[str, Verified]] = {
+            digit: OrderedDict() for digit in "0123456789abcdef"
+        }
+        """By the first digit of the hash. Resizing one large table would stall the event loop."""
         self._refused: OrderedDict[str, Refusal] = OrderedDict()
         """What stays true until the issuers or their keys change."""
 
@@ -102,11 +110,12 @@ class Verifier:
 
     def cached(self, digest: str) -> Verified | Refusal | None:
         """Return the result of verifying the token with this hash, if that still holds."""
-        if (found := self._cache.get(digest)) is not None:
+        cache = self._caches[digest[0]]
+        if (found := cache.get(digest)) is not None:
             if found.holds(time.time()):
-                self._cache.move_to_end(digest)
+                cache.move_to_end(digest)
                 return found
-            del self._cache[digest]
+            del cache[digest]
         return self._refused.get(digest)
 
     def verify(self, token: str) -> Verified | Refusal | KeyAwaited:
@@ -117,27 +126,31 @@ class Verifier:
             verdict = self._verify(token)
         except jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError:
             verdict = _MALFORMED
+        digest = digest_of(token)
         if isinstance(verdict, Verified):
-            self._cache[digest_of(token)] = verdict
-            if len(self._cache) > CACHED_MAX:
-                self._cache.popitem(last=False)
+            cache = self._caches[digest[0]]
+            cache[digest] = verdict
+            if len(cache) * len(self._caches) > self._cached_max:
+                cache.popitem(last=False)
         elif isinstance(verdict, Refusal) and verdict not in (_EARLY, _UNKNOWN_KEY):
-            self._refused[digest_of(token)] = verdict
+            self._refused[digest] = verdict
             if len(self._refused) > REFUSED_MAX:
                 self._refused.popitem(last=False)
         return verdict
 
     def _verify(self, token: str) -> Verified | Refusal | KeyAwaited:
-        import jwt
-
         # What is not verified yet only selects the key, among those of the access file's issuers.
-        claimed = jwt.decode_complete(token, options={"verify_signature": False})
-        algorithm, key_id = claimed["header"].get("alg"), claimed["header"].get("kid")
-        if not claimed["signature"] or str(algorithm).lower() == "none":
+        # PyJWT's strict decoding takes longer than the signature, so only `_checked` uses it.
+        *parts, signature = token.split(".")
+        header, claims = (json.loads(base64.urlsafe_b64decode(f"{part}==")) for part in parts)
+        if not (type(header) is type(claims) is dict and isinstance(header.get("kid", ""), str)):
+            return _MALFORMED
+        algorithm, key_id = header.get("alg"), header.get("kid")
+        if not signature or str(algorithm).lower() == "none":
             return _UNSIGNED
         if algorithm not in ALGORITHMS:
             return _ALGORITHM
-        ring = self.rings.get(claimed["payload"].get("iss"))
+        ring = self.rings.get(claims.get("iss"))
         if ring is None:
             return _ISSUER
         keys = ring.keys_for(key_id)

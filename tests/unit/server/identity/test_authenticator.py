@@ -13,6 +13,7 @@ from raftlock.replica.access.principals import Issuer, digest_of
 from raftlock.server.identity import tokens
 from raftlock.server.identity.authenticator import AccessAuthenticator
 from raftlock.server.identity.key_ring import FILE_EVERY_S
+from raftlock.server.identity.verifier import Verifier
 from raftlock.telemetry.metrics import CLIENT_REASONS
 from tests.issuer import AUDIENCE, ISSUER, Signer, jwks, replace
 
@@ -141,6 +142,30 @@ async def test_a_host_that_fills_the_queue_keeps_no_other_host_out(gateway, monk
     assert (await gateway.start(ONE.token())).principal == "jwt:api:ann"
     errors = await asyncio.gather(*flood, return_exceptions=True)
     assert [error.reason for error in errors] == ["token_backlog"] * 3 + ["token_malformed"] * 3
+
+
+@pytest.mark.parametrize(
+    ("budget", "rests"), [(tokens.ON_A_NODE, True), (tokens.ON_A_GATEWAY, False)]
+)
+async def test_only_a_node_rests_between_invalid_tokens(gateway, monkeypatch, budget, rests):
+    def verify_slowly(*arguments):
+        gateway.now_s += budget.slice_s
+        return verify(*arguments)
+
+    verify, loop, pauses = Verifier.verify, asyncio.get_running_loop(), []
+    monkeypatch.setattr(Verifier, "verify", verify_slowly)
+    gateway._tokens._budget = budget
+    with monkeypatch.context() as patch:
+        patch.setattr(loop, "call_later", lambda _, work: pauses.append(1) or loop.call_soon(work))
+        flood = [gateway.start(f"a.b.{n}") for n in range(20)]
+        valid, iterations = gateway.start(ONE.token()), 0
+        while not valid.done():
+            iterations += 1
+            await asyncio.sleep(0)
+
+    assert (valid.result().principal, bool(pauses)) == ("jwt:api:ann", rests)
+    assert iterations > len(flood), "other callers are served after each slice"
+    assert {await reason_of(task) for task in flood} == {"token_malformed"}
 
 
 async def test_a_cancelled_verification_disturbs_no_other(gateway):

@@ -6,13 +6,14 @@ import json
 import os
 import ssl
 import time
+from itertools import count, islice
 
 import pytest
 import trustme
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
 from raftlock.replica.access.principals import Issuer, digest_of
-from raftlock.server.identity import download, key_ring, verifier
+from raftlock.server.identity import download, key_ring
 from raftlock.server.identity.jwks import JwksError, load_keys
 from raftlock.server.identity.verifier import KeyAwaited, Verifier
 from raftlock.telemetry.metrics import CLIENT_REASONS
@@ -31,7 +32,7 @@ class Trusting:
 
     def __init__(self, trusted):
         self.now_s = 0.0
-        self.verifier = Verifier(clock=lambda: self.now_s, keys_loaded=lambda: None)
+        self.verifier = Verifier(clock=lambda: self.now_s, keys_loaded=lambda: None, cached_max=32)
         self.verifier.trust([trusted])
         self.verify = self.verifier.verify
 
@@ -93,6 +94,10 @@ async def test_each_fault_has_its_reason(tmp_path):
         ("malformed", "JWT", ONE.token(exp=10**400)),
         ("malformed", "JWT", ONE.token(iss=[ISSUER])),
         ("malformed", "JWT", "a.b.c"),
+        ("malformed", "JWT", "W10.W10.c"),
+        ("malformed", "JWT", f"{good}.c"),
+        ("malformed", "JWT", good.replace(".", "!!!!.", 1)),
+        ("malformed", "JWT", with_header(good, alg="ES256", kid=1)),
     ]:
         refusal = node.verify(token)
         assert (refusal.reason, words in refusal.why) == (f"token_{reason}", True), refusal
@@ -124,8 +129,9 @@ async def test_an_email_address_must_not_be_unverified(tmp_path):
 
 
 async def test_the_cache_is_bounded_and_ends_with_the_token(tmp_path, monkeypatch):
-    monkeypatch.setattr(verifier, "CACHED_MAX", 2)
-    node, tokens = await trusting(tmp_path, ONE), [ONE.token(name) for name in "abc"]
+    # A sixteenth of the cache is for the hashes that begin with each digit.
+    alike = (token for token in map(ONE.token, count()) if digest_of(token).startswith("0"))
+    node, tokens = await trusting(tmp_path, ONE), list(islice(alike, 3))
     verified = [node.verify(token) for token in tokens]
 
     assert [node.cached(token) for token in tokens] == [None, *verified[1:]]
