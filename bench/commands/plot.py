@@ -1,4 +1,4 @@
-"""Draw the --json results of `compare --curve`, `failover`, `interfaces` and `overload` as SVG files."""
+"""Draw the --json results of `compare --curve`, `failover`, `http-load`, `interfaces` and `overload`."""
 
 import argparse
 import textwrap
@@ -11,6 +11,7 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator, NullFormatter
 
+from bench.http_load import drawing
 from bench.report.results import BenchError, reading
 from bench.report.targets import achieved, margin, wanted
 
@@ -38,6 +39,7 @@ def run(options: argparse.Namespace) -> int:
     drawers = {
         "compare": draw_compare,
         "failover": draw_failover,
+        "http-load": drawing.draw,
         "interfaces": draw_interfaces,
         "overload": draw_overload,
     }
