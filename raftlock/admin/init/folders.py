@@ -1,4 +1,4 @@
-"""Creates, extends and renews a cluster's folders: `admin`, and one for each node and each client with a certificate.
+"""Creates, extends and renews a cluster's folders: `admin`, `gateway`, and one for each node and each client with a certificate.
 
 Only `admin` holds the CAs' keys. Everything else can be made again from it.
 """
@@ -20,8 +20,9 @@ from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.toml_file import read_file
 
 PLAN, ACCESS, CONFIG, ENVIRONMENT = "cluster.toml", "access.toml", "raftlock.toml", "env.sh"
+START, GATEWAY_KEY = "start.sh", f"{GATEWAY}.apikey"
 LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
-"""In every node's certificate, for health checks and forwarded ports."""
+"""In the certificate of every node and gateway, for health checks and forwarded ports."""
 
 
 def client_folder(name: str) -> str:
@@ -56,18 +57,16 @@ class Folders:
             **_pair("client-ca", client_ca),
             ACCESS: texts.access_file(admin_key, gateway_key).encode(),
             f"{ADMIN}.apikey": f"{admin_key}\n".encode(),
-            f"{GATEWAY}.apikey": f"{gateway_key}\n".encode(),
+            GATEWAY_KEY: f"{gateway_key}\n".encode(),
         }
-        if plan.mtls:
-            plan = msgspec.structs.replace(plan, clients=(GATEWAY,))
         folders = cls(out, plan, admin)
         nodes = {plan.folder_of(node): folders._node_files(node) for node in plan.nodes}
         if plan.has_data_in_folders:
             for node, path in plan.new_cluster_files().items():
                 nodes[plan.folder_of(node)][path] = b""
         admin = {**admin, **folders._client_pair(ADMIN), **folders._plan_files()}
-        clients = {client_folder(name): folders._client_files(name) for name in plan.clients}
-        create_folders(out, {**nodes, **clients, ADMIN: admin})
+        gateway = {GATEWAY: folders._gateway_files(admin[GATEWAY_KEY])} if plan.gateways else {}
+        create_folders(out, {**nodes, **gateway, ADMIN: admin})
         return folders
 
     @classmethod
@@ -119,10 +118,27 @@ class Folders:
         create_folders(self.out, {client_folder(name): self._client_files(name)})
         replace_files(self.out / ADMIN, {PLAN: texts.plan_file(self.plan).encode()})
 
+    def add_gateways(self) -> None:
+        """Write the gateways' folder, or only a new certificate if that is here."""
+        key = self.out / ADMIN / GATEWAY_KEY
+        if (self.out / GATEWAY / START).exists():
+            replace_files(self.out / GATEWAY, self._gateway_pair())
+        elif key.exists():
+            self._check_access_file()
+            create_folders(self.out, {GATEWAY: self._gateway_files(key.read_bytes())})
+        else:
+            raise InitError(
+                f"{key} does not exist: save a key from `raftlock access key {GATEWAY}` there, "
+                f'and add its hash and a rule with may = ["{GATEWAY}"] to the access file'
+            )
+        replace_files(self.out / ADMIN, {PLAN: texts.plan_file(self.plan).encode()})
+
     def renew(self) -> list[str]:
         """Replace every certificate and its key, and no other file but the plan. Return the folders' names."""
         pairs = {self.plan.folder_of(node): self._node_pair(node) for node in self.plan.nodes}
         pairs |= {client_folder(name): self._client_pair(name) for name in self.plan.clients}
+        if self.plan.gateways:
+            pairs[GATEWAY] = self._gateway_pair()
         pairs[ADMIN] = {**self._client_pair(ADMIN), PLAN: texts.plan_file(self.plan).encode()}
         for name, files in pairs.items():
             # A folder may have been moved to its machine.
@@ -131,7 +147,7 @@ class Folders:
         return list(pairs)
 
     def _check_access_file(self) -> None:
-        """A new node must not start with other rules than the rest, such as a key that they have revoked."""
+        """A new node or gateway must not start with other rules than the rest, such as a key that they have revoked."""
         master = self.out / ADMIN / ACCESS
         try:
             read_access(str(master))
@@ -142,7 +158,7 @@ class Folders:
             differs = copy.exists() and copy.read_bytes() != self._admin_files[ACCESS]
             if differs and copy.stat().st_mtime_ns > master.stat().st_mtime_ns:
                 raise InitError(
-                    f"{copy} was changed after {master}, which a new node gets: make them the same first"
+                    f"{copy} was changed after {master}, which a new folder gets: make them the same first"
                 )
 
     def _authority(self, name: str) -> Issued:
@@ -157,17 +173,29 @@ class Folders:
         script = texts.environment(self.plan, self.out / ADMIN, has_key=True)
         return {ENVIRONMENT: script.encode(), PLAN: texts.plan_file(self.plan).encode()}
 
+    def _shared_files(self) -> dict[str, bytes]:
+        return {name: self._admin_files[name] for name in ("ca.pem", "client-ca.pem", ACCESS)}
+
     def _node_files(self, node: Node) -> dict[str, bytes]:
-        shared = {name: self._admin_files[name] for name in ("ca.pem", "client-ca.pem", ACCESS)}
-        return (
-            shared | self._node_pair(node) | {CONFIG: texts.node_config(self.plan, node).encode()}
-        )
+        config = texts.node_config(self.plan, node).encode()
+        return self._shared_files() | self._node_pair(node) | {CONFIG: config}
 
     def _node_pair(self, node: Node) -> dict[str, bytes]:
         hosts = (node.host, *self.plan.extra_names, *LOCAL_NAMES)
         issued = issue(self._node_ca, self.plan.folder_of(node), days=self.plan.days, hosts=hosts)
         self.expiry = issued.certificate.not_valid_after_utc
         return _pair("node", issued)
+
+    def _gateway_files(self, key: bytes) -> dict[str, bytes]:
+        own = {GATEWAY_KEY: key, START: texts.gateway_script(self.plan).encode()}
+        return self._shared_files() | self._gateway_pair() | own
+
+    def _gateway_pair(self) -> dict[str, bytes]:
+        # The nodes' CA would make it a member. No other certificate of the clients' CA is valid for a server.
+        hosts = (*self.plan.gateways, *LOCAL_NAMES)
+        issued = issue(self._client_ca, GATEWAY, days=self.plan.days, hosts=hosts)
+        self.expiry = issued.certificate.not_valid_after_utc
+        return _pair(GATEWAY, issued)
 
     def _client_files(self, name: str) -> dict[str, bytes]:
         script = texts.environment(self.plan, self.out / client_folder(name), has_key=False)

@@ -71,6 +71,8 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     mtls: bool = False
     clients: tuple[str, ...] = ()
     shards: int = 1
+    gateways: tuple[str, ...] = ()
+    """The names in the certificate that all separate gateways share."""
 
     @property
     def is_sharded(self) -> bool:
@@ -118,6 +120,7 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
         if not 1 <= self.days <= DAYS_MAX:
             raise ValueError(f"days must be from 1 to {DAYS_MAX}")
         parse_names(",".join(self.extra_names))
+        parse_names(",".join(self.gateways))
         for name in self.clients:
             parse_client(name)
         for node in self.nodes:

@@ -1,4 +1,4 @@
-"""The files that people read and edit: a node's configuration, the access file, the plan and `env.sh`."""
+"""The files that people read and edit: a node's configuration, the access file, the plan and the shell scripts."""
 
 import json
 import shlex
@@ -7,6 +7,7 @@ from pathlib import Path
 from raftlock.admin.init.plan import Node, Plan
 from raftlock.replica.access.authorization import GATEWAY, MAY
 from raftlock.replica.access.principals import digest_of
+from raftlock.server.config.gateway import HTTP_PORT
 from raftlock.transport.hosts import ip_of, is_loopback
 
 ADMIN = "admin"
@@ -92,6 +93,8 @@ def plan_file(plan: Plan) -> str:
     left_out = {"nodes"} if plan.is_sharded else {"nodes", "shards", "shard", "leads"}
     if not any(node.etcd_port for node in plan.nodes):
         left_out.add("etcd_port")
+    if not plan.gateways:
+        left_out.add("gateways")
 
     def fields(struct: Plan | Node) -> list[str]:
         names = (name for name in struct.__struct_fields__ if name not in left_out)
@@ -103,9 +106,28 @@ def plan_file(plan: Plan) -> str:
     return "\n".join(lines) + "\n"
 
 
+def _endpoints(plan: Plan) -> str:
+    return shlex.quote(",".join(node.addresses[0] for node in plan.nodes))
+
+
+def gateway_script(plan: Plan) -> str:
+    """Return a script that runs a gateway with the files in its own folder."""
+    host = "127.0.0.1" if all(map(is_loopback, plan.gateways)) else "0.0.0.0"
+    mtls = '--tls-cert "$folder/gateway.pem" --tls-key "$folder/gateway.key" --tls-client-ca "$folder/client-ca.pem"'
+    return f"""\
+# Runs a gateway: `sh start.sh [FLAGS]`. Those flags override these. See `raftlock gateway --help`.
+# Behind a load balancer, add --trusted-proxies with its address. On an IPv6 network, listen on [::].
+folder=$(dirname -- "$0")
+exec raftlock gateway --http {host}:{HTTP_PORT} \\
+  --endpoints {_endpoints(plan)} \\
+  --tls-ca "$folder/ca.pem" --access-key-file "$folder/{GATEWAY}.apikey" --access "$folder/access.toml" \\
+  --server-cert "$folder/gateway.pem" --server-key "$folder/gateway.key" \\
+  {f"{mtls} " if plan.mtls else ""}"$@"
+"""
+
+
 def environment(plan: Plan, folder: Path, *, has_key: bool) -> str:
     """Return a script that points a shell at the cluster, with the credentials in its own folder."""
-    endpoints = ",".join(node.addresses[0] for node in plan.nodes)
     key = f'export RAFTLOCK_ACCESS_KEY_FILE="$raftlock_folder/{ADMIN}.apikey"\n' if has_key else ""
     certificate = 'RAFTLOCK_TLS_CERT="$raftlock_folder/client.pem" RAFTLOCK_TLS_KEY="$raftlock_folder/client.key"'
     return f"""\
@@ -117,7 +139,7 @@ case $raftlock_folder in
 env.sh | */env.sh) raftlock_folder=$(CDPATH='' cd -- "$(dirname -- "$raftlock_folder")" >/dev/null && pwd) ;;
 *) raftlock_folder={shlex.quote(str(folder.absolute()))} ;;
 esac
-export RAFTLOCK_ENDPOINTS={shlex.quote(endpoints)}
+export RAFTLOCK_ENDPOINTS={_endpoints(plan)}
 export RAFTLOCK_TLS_CA="$raftlock_folder/ca.pem"
 {key}{"" if plan.mtls or not has_key else "# "}export {certificate}
 unset raftlock_folder

@@ -11,6 +11,7 @@ from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.transport.hosts import is_loopback
 
 WORKERS_MAX = 64
+HTTP_PORT = 7420
 _OF_A_NODE = {setting.name: setting for setting in SETTINGS}
 
 
@@ -21,7 +22,7 @@ def _like_a_node(name: str, **changes: Any) -> Setting:
 GATEWAY_SETTINGS = (
     _like_a_node(
         "http_address",
-        default="127.0.0.1:7420",
+        default=f"127.0.0.1:{HTTP_PORT}",
         any_port=True,
         doc="The address of the HTTP API, the web page, the metrics and the health checks. Port 0 "
         "picks a free one.",
@@ -54,8 +55,8 @@ GATEWAY_SETTINGS = (
     _like_a_node("access", doc="A copy of the nodes' access file. It is required if they have one."),
     _like_a_node(
         "insecure",
-        doc="Start even if a non-loopback port lacks TLS or authentication, or if the gateway shows "
-        "a client certificate but requires none.",
+        doc="Start even if a non-loopback port lacks TLS or authentication, if the gateway shows "
+        "a client certificate but requires none, or if tls_ca has signed server_cert.",
     ),
     _like_a_node("trusted_proxies"),
     _like_a_node("http_hosts"),

@@ -1,5 +1,6 @@
 """The TLS contexts of a node or a gateway, which are rebuilt when the certificate files change."""
 
+import contextlib
 import logging
 import math
 import ssl
@@ -154,3 +155,19 @@ class GatewayCertificates(Certificates):
         cas = (client_ca,) if client_ca else ()
         contexts = self._for_callers(cert, key, cas) if cert else Contexts()
         return contexts._replace(to_members=calling(ca, *own) if ca else None)
+
+
+def admits_as_member(ca: str, cert: str, key: str) -> bool:
+    """Return whether a peer port that trusts `ca` would accept this certificate, by a handshake in memory."""
+    dialer = calling(ca, cert, key)
+    dialer.check_hostname, dialer.verify_mode = False, ssl.CERT_NONE
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    peer_port = called(cert, key, callers=(ca,)).wrap_bio(there, back, server_side=True)
+    # Three exchanges suffice, even if the server asks for a second hello.
+    for end in (dialer.wrap_bio(back, there), peer_port) * 3:
+        try:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+        except ssl.SSLError:
+            return False
+    return True

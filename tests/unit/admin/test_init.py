@@ -15,6 +15,8 @@ from raftlock.cli.main import main
 from raftlock.replica.access.authorization import MAY
 from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.access_file import read_access
+from raftlock.server.gateway import separate
+from raftlock.server.net.certificates import admits_as_member
 
 
 def init(out, *words):
@@ -82,6 +84,9 @@ def test_hosts_as_people_type_them_give_valid_configurations(tmp_path, nodes, pe
         (("--nodes", "a", "--extra-names", "lb:443"), "not a host name"),
         (("--nodes", "a", "--days", "4000"), "at most 3650"),
         (("--nodes", "a,a", "--etcd", "65535"), "cannot use port 65536"),
+        (("--nodes", "a", "--gateways", ","), "--gateways: list the names"),
+        (("--nodes", "a", "--gateways", "g:7420"), "--gateways: 'g:7420' is not a host name"),
+        (("--renew", "--gateways", "g"), "exactly one of"),
         (("--renew", "--etcd"), "only to --nodes and --add"),
         (("--add", "a", "--shard", "1", "--etcd"), "only to shard 0"),
         (("--renew", "--mtls"), "only to a new cluster"),
@@ -122,18 +127,54 @@ def test_secrets_are_private_and_only_the_administrator_has_its_own(out):
     ]
 
 
-def test_with_mtls_the_gateway_gets_a_client_certificate_that_is_renewed(tmp_path):
-    def certificate(name):
-        return x509.load_pem_x509_certificate((tmp_path / name).read_bytes())
+@pytest.mark.parametrize("mtls", [False, True])
+def test_the_gateways_script_starts_a_gateway_that_is_no_member(tmp_path, monkeypatch, mtls):
+    out, served = tmp_path / "a b", []
+    words = ("--nodes", "a,[fd00::1]", "--gateways", "*.g.test", *["--mtls"] * mtls)
+    assert "sh gateway/start.sh" in init(out, *words).output
+    (tmp_path / "raftlock").write_text('#!/bin/sh\nprintf "%s\\n" "$@"')
+    (tmp_path / "raftlock").chmod(0o700)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.defpath}")
+    monkeypatch.setattr(separate, "serve", lambda config, *_: served.append(config))
 
-    assert "client-gateway  for a separate" in init(tmp_path, "--nodes", "a", "--mtls").output
-    first = certificate("client-gateway/client.pem")
-    first.verify_directly_issued_by(certificate("admin/client-ca.pem"))
-    assert first.subject.rfc4514_string().startswith("CN=gateway")
-    assert (tmp_path / "client-gateway/client.key").stat().st_mode & 0o777 == 0o600
+    flags = subprocess.check_output(["sh", out / "gateway/start.sh", "--workers=2"], text=True)
+    result = CliRunner().invoke(main, flags.splitlines())
 
-    assert init(tmp_path, "--renew").exit_code == 0
-    assert certificate("client-gateway/client.pem") != first
+    assert result.exit_code == 0, result.output
+    (found,) = served
+    assert (found.http_address, found.workers) == ("0.0.0.0:7420", 2)
+    assert found.endpoints == ["a:7401", "[fd00::1]:7401"]
+    assert bool(found.tls_cert) == bool(found.tls_client_ca) == mtls
+    own = found.server_cert, found.server_key
+    assert not admits_as_member(str(out / "admin/ca.pem"), *own)
+    assert admits_as_member(str(out / "admin/client-ca.pem"), *own)
+    assert {
+        (out / "gateway" / name).stat().st_mode & 0o777
+        for name in ("gateway.key", "gateway.apikey")
+    } == {0o600}
+
+
+def test_gateways_can_be_added_later_and_keep_their_names_when_renewed(out):
+    assert init(out, "--gateways", "g.test").exit_code == 0
+    (out / "gateway/start.sh").write_text("edited")
+    assert init(out, "--gateways", "192.0.2.1").exit_code == 0
+    before = contents(out / "gateway")
+
+    assert "gateway.pem and gateway.key" in init(out, "--renew").output
+
+    changed = {name for name, data in contents(out / "gateway").items() if data != before[name]}
+    assert (changed, before["start.sh"]) == ({"gateway.pem", "gateway.key"}, b"edited")
+    assert names_in(out / "gateway/gateway.pem") == {"g.test", "192.0.2.1"}
+
+
+def test_a_cluster_without_a_gateway_key_is_told_how_to_get_one(out):
+    (out / "admin/gateway.apikey").unlink()
+    before = contents(out)
+
+    result = init(out, "--gateways", "g.test")
+
+    assert (result.exit_code, contents(out)) == (1, before)
+    assert "raftlock access key gateway" in result.output
 
 
 def test_only_the_first_node_of_a_new_cluster_gets_the_new_cluster_file(out):

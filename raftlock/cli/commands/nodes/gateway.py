@@ -14,8 +14,13 @@ from raftlock.cli.tls import tls
 from raftlock.client.access_keys import key_now
 from raftlock.server.config.gateway import GATEWAY_SETTINGS, GatewayConfig, gateway_config
 from raftlock.server.config.schema import ConfigError
-from raftlock.server.net.certificates import GatewayCertificates
+from raftlock.server.net.certificates import GatewayCertificates, admits_as_member
 from raftlock.transport.environment import TLS_FILES, file_of
+
+ACTS_AS_MEMBER = (
+    "the nodes' CA (--tls-ca) has signed it, so its holder could act as a member. "
+    "Use a certificate from another CA, such as the one that `raftlock init --gateways` writes"
+)
 
 
 @click.command()
@@ -63,6 +68,9 @@ def _read_config(endpoints: str, flags: dict[str, Any]) -> GatewayConfig:
         config = gateway_config(flags, endpoints=parse_endpoints(endpoints), **files)
         GatewayCertificates(config)
         check_access_file(config.access)
+        own = config.tls_ca, config.server_cert, config.server_key
+        if all(own) and config.insecure == "off" and admits_as_member(*own):
+            raise ConfigError("server_cert", ACTS_AS_MEMBER)
     except ConfigError as error:
         raise usage_error(error, GATEWAY_SETTINGS) from error
     if config.exposure and config.insecure == "off":

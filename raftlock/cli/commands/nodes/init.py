@@ -48,6 +48,12 @@ if TYPE_CHECKING:
 @click.option(
     "--add-client", metavar="NAME", help="Write a folder with a client certificate, for mTLS."
 )
+@click.option(
+    "--gateways",
+    metavar="NAME,…",
+    help="Write the folder that all separate gateways share, with a certificate for these names or IP addresses. "
+    "*.example.com is allowed. Use it with --nodes, or alone for an existing cluster.",
+)
 @click.option("--renew", is_flag=True, help="Replace every certificate and its key. The CAs stay.")
 @click.option(
     "--out",
@@ -89,6 +95,7 @@ def init(
     add: str | None,
     shard: int | None,
     add_client: str | None,
+    gateways: str | None,
     renew: bool,
     out: Path,
     extra_names: tuple[str, ...],
@@ -110,6 +117,7 @@ def init(
       raftlock init --nodes a,b,c,d,e,f --shards 4 --out cluster
       raftlock init --renew --out cluster
       raftlock init --add 10.0.0.4 --out cluster
+      raftlock init --gateways locks.example.com --out cluster
 
     \b
     Exit codes:
@@ -122,8 +130,11 @@ def init(
     from raftlock.admin.init.layout import with_etcd, with_first_nodes
     from raftlock.admin.init.plan import InitError, Plan, parse_client
 
-    if [nodes is not None, add is not None, add_client is not None, renew].count(True) != 1:
-        raise click.UsageError("give exactly one of --nodes, --add, --add-client and --renew")
+    creates = nodes is not None or gateways is not None
+    if [creates, add is not None, add_client is not None, renew].count(True) != 1:
+        raise click.UsageError(
+            "give exactly one of --nodes, --add, --add-client, --gateways and --renew, or --nodes with --gateways"
+        )
     if nodes is None and (mtls or data_dir is not None):
         raise click.UsageError("--mtls and --data-dir apply only to a new cluster, with --nodes")
     if nodes is None and (shards or replicas):
@@ -138,8 +149,9 @@ def init(
     try:
         if nodes is not None:
             plan = Plan(data_dir=_data_dir(data_dir), mtls=mtls, shards=shards or 1)
+            plan = _with_options(plan, extra_names, gateways, days)
             with _option("--nodes"):
-                plan = with_first_nodes(_with_options(plan, extra_names, days), nodes, replicas)
+                plan = with_first_nodes(plan, nodes, replicas)
             if etcd_port:
                 with _option("--etcd"):
                     plan = with_etcd(plan, plan.nodes, etcd_port)
@@ -147,13 +159,16 @@ def init(
             names, text = _created(folders)
         else:
             folders = Folders.open(out)
-            folders.plan = _with_options(folders.plan, extra_names, days)
+            folders.plan = _with_options(folders.plan, extra_names, gateways, days)
             if add is not None:
                 names, text = _add(folders, add, shard, etcd_port)
             elif add_client is not None:
                 with _option("--add-client"):
                     name = parse_client(add_client)
                 names, text = _add_client(folders, name)
+            elif gateways is not None:
+                folders.add_gateways()
+                names, text = ["gateway"], f"Wrote {_path(out / 'gateway')}.{_gateway_steps(out)}"
             else:
                 names, text = _renew(folders)
     except InitError as error:
@@ -187,7 +202,9 @@ def _data_dir(text: str | None) -> str:
     return text.strip()
 
 
-def _with_options(plan: Plan, extra_names: tuple[str, ...], days: int | None) -> Plan:
+def _with_options(
+    plan: Plan, extra_names: tuple[str, ...], gateways: str | None, days: int | None
+) -> Plan:
     from msgspec.structs import replace
 
     from raftlock.admin.init.plan import DAYS_MAX, parse_names
@@ -196,7 +213,11 @@ def _with_options(plan: Plan, extra_names: tuple[str, ...], days: int | None) ->
         raise click.UsageError(f"--days: at most {DAYS_MAX}, because the CAs last ten years")
     with _option("--extra-names"):
         names = parse_names(",".join(extra_names), plan.extra_names)
-    return replace(plan, extra_names=names, days=days or plan.days)
+    with _option("--gateways"):
+        if gateways is not None and not parse_names(gateways):
+            raise ValueError("list the names or IP addresses at which callers reach the gateways")
+        of_gateways = parse_names(gateways or "", plan.gateways)
+    return replace(plan, extra_names=names, gateways=of_gateways, days=days or plan.days)
 
 
 def _path(path: Path) -> str:
@@ -218,13 +239,10 @@ def _describe(folders: Folders, nodes: list[Node] | tuple[Node, ...]) -> tuple[l
 
 
 def _created(folders: Folders) -> tuple[list[str], str]:
-    from raftlock.admin.init.folders import client_folder
-
     out = folders.out
     names, lines = _describe(folders, folders.plan.nodes)
-    clients = [client_folder(name) for name in folders.plan.clients]
-    for folder in clients:
-        lines += f"\n  {_path(out / folder)}  for a separate gateway. It can act as any client: keep it private."
+    if folders.plan.gateways:
+        lines += f"\n  {_path(out / 'gateway')}  for every gateway"
     is_sharded = folders.plan.is_sharded
     text = f"""\
 Wrote:
@@ -241,7 +259,17 @@ Next, copy each node's folder to its machine and start the node there:
             "\n\nGive each node a memory limit, as deploy/raftlock@.service does. Otherwise, nodes that share a machine\n"
             "each size their lock table as if they were alone."
         )
-    return [*names, *clients, "admin"], text
+    if folders.plan.gateways:
+        return [*names, "gateway", "admin"], text + _gateway_steps(out)
+    return [*names, "admin"], text
+
+
+def _gateway_steps(out: Path) -> str:
+    return f"""
+
+The gateways' folder can act as any client: keep it private. Copy it to each of their machines, and start one there:
+  sh gateway/start.sh
+Their callers and load balancers must trust {_path(out / "admin" / "client-ca.pem")}, not ca.pem."""
 
 
 def _forming(plan: Plan) -> str:
@@ -327,6 +355,8 @@ def _renew(folders: Folders) -> tuple[list[str], str]:
 Renewed {", ".join(names)} in {_path(folders.out)}.
 
 Next, copy node.pem and node.key from each node's folder to its machine. Nodes load them within ten seconds, without a restart."""
+    if folders.plan.gateways:
+        text += "\nDo the same with gateway.pem and gateway.key for every gateway."
     if folders.plan.clients:
         text += "\nGive each client its client.pem and client.key."
     return names, text

@@ -8,7 +8,7 @@ from raftlock.server.gateway import separate
 from tests.pem import Signer
 
 TLS = "--server-cert {cert} --server-key {key}"
-MTLS_LINK = "--tls-ca {ca} --tls-cert {cert} --tls-key {key}"
+MTLS_LINK = "--tls-ca {nodes_ca} --tls-cert {cert} --tls-key {key}"
 
 
 @pytest.fixture
@@ -19,8 +19,10 @@ def run(tmp_path, monkeypatch):
     access.write_text("[keys]\n")
     monkeypatch.setattr(separate, "serve", lambda config, *_: served.append(config))
 
+    files = {"ca": signer.ca, "nodes_ca": Signer(tmp_path, "nodes").ca, "access": access}
+
     def invoke(flags):
-        words = flags.format(ca=signer.ca, cert=cert, key=key, access=access).split()
+        words = flags.format(cert=cert, key=key, **files).split()
         return CliRunner().invoke(main, ["gateway", *words]), served
 
     return invoke
@@ -46,6 +48,7 @@ def run(tmp_path, monkeypatch):
         ("--etcd 0.0.0.0:0 --access {access}", "beyond loopback without TLS"),
         (f"--http 0.0.0.0:0 {TLS}", "beyond loopback without authentication"),
         (f"{MTLS_LINK} {TLS} --access {{access}}", "Require theirs with --tls-client-ca"),
+        (f"--tls-ca {{ca}} {TLS}", "its holder could act as a member"),
     ],
 )
 def test_bad_configuration_is_explained(run, flags, message):
@@ -65,6 +68,7 @@ def test_bad_configuration_is_explained(run, flags, message):
         (f"--http 0.0.0.0:0 {TLS} --access {{access}}", 3_000),
         (f"{MTLS_LINK} {TLS} --tls-client-ca {{ca}}", 0),
         (f"{MTLS_LINK} --insecure", 0),
+        (f"--tls-ca {{ca}} {TLS} --insecure", 0),
     ],
 )
 def test_safe_or_waived_configuration_is_served(run, flags, drain_ms):
