@@ -1,15 +1,16 @@
 """What the table answers about leases without changing: renewals, checks and TTLs."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
-from itertools import batched
+from itertools import batched, compress
 
 from msgspec.structs import asdict
 
 from raftlock.locks.model import Grant
 from raftlock.locks.state import State
+from raftlock.locks.store.encoding import Stored, decode_all
 from raftlock.locks.store.grants import SLICE_LEASES
 from raftlock_wire.answers import (
     Answer,
@@ -77,6 +78,18 @@ def own_leases(state: State, asked: Iterable[tuple[str, int]]) -> dict[int, OwnL
         if (grant := state.grants.get(resource, token))
         and renewal_class(state, grant, token) is own
     }
+
+
+def own_grants(
+    state: State, asked: Sequence[tuple[str, int]], stored: Sequence[Stored | None]
+) -> list[Grant | None]:
+    """Return the grant of each (resource, token) of the class OWN that has a stored form, and otherwise None."""
+    names = compress([resource for resource, _ in asked], stored)
+    grants, own = iter(decode_all(names, list(filter(None, stored)))), RenewalClass.OWN
+    return [
+        grant if one and renewal_class(state, grant := next(grants), token) is own else None
+        for (_, token), one in zip(asked, stored, strict=True)
+    ]
 
 
 def renewal_answer(state: State, grant: Grant | None, resource: str, token: int) -> LeaseAnswer:

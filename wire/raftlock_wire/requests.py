@@ -285,8 +285,13 @@ class Renew(Request, tag=int(Op.RENEW), gc=True, dict=True):
         return (self.code, self.id, self.leases)
 
     def check(self) -> None:
-        if any(len(resource) > _SHORT_RESOURCE for resource, _ in self.leases):
-            check_request(self.fields())
+        # Filling in the cached properties saves seven calls, which is most of a small request's cost.
+        self.leases = leases = _decode_leases(self.raw_leases)
+        self.lease_count = len(leases)
+        for resource, _ in leases:
+            if len(resource) > _SHORT_RESOURCE:
+                check_request(self.fields())
+                return
 
 
 # Reads

@@ -239,7 +239,8 @@ class Admission:
         keys = origin.gateway or not origin.local
         try:
             senders, payload = unwrap(payload) if origin.is_link else ((), payload)
-            messages = decode_frame(payload, self._leadership.leases.locks.requests, keys=keys)
+            known = () if origin.is_link else self._leadership.leases.locks.requests
+            messages = decode_frame(payload, known, keys=keys)
             if origin.is_link:
                 origin.stated(messages, senders)
         except BadFrame as error:

@@ -56,7 +56,7 @@ def decode_frame(
         messages = requests = _decode_with_keys(payload) if keys else _decode(payload)
         has_map = False
         for request in requests:
-            if type(request) is not Renew or request.encoded not in known:
+            if type(request) is not Renew or not known or request.encoded not in known:
                 request.check()
                 if getattr(request, "metadata", None):
                     has_map = True

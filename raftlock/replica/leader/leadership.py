@@ -19,6 +19,7 @@ from raftlock.replica.clients.outbox import Outbox
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.leader.backups import Backups
 from raftlock.replica.leader.batcher import BATCH_SHARE, Batch, Batcher, Group
+from raftlock.replica.leader.bundles import Bundle, bundles
 from raftlock.replica.leader.due_commands import DueCommands
 from raftlock.replica.leader.queries import (
     admin_refusal,
@@ -119,6 +120,7 @@ class Leadership:
             counters=counters,
             forbidden=self._forbidden,
             done=self._renewal_done,
+            bundle_done=self._bundle_done,
         )
         self.due = DueCommands(
             leases=self.leases, renewals=self.renewals, batcher=self.batcher, counters=counters
@@ -189,7 +191,14 @@ class Leadership:
         else:
             for release in frame.reservations:
                 release()
-        for request in frame.unlogged:
+        unlogged = frame.unlogged
+        if origin.is_link and Renew in frame.kinds:
+            renews = [request for request in unlogged if type(request) is Renew]
+            unlogged = [request for request in unlogged if type(request) is not Renew]
+            for bundle in bundles(origin, renews, receipt_us):
+                self._count_leases(origin, bundle.size, len(bundle.requests))
+                self.renewals.admit(table, bundle, receipt_us)
+        for request in unlogged:
             self._admit_unlogged(table, origin, request, receipt_us)
         if frame.unlogged:
             self._spent()
@@ -237,9 +246,7 @@ class Leadership:
         if type(request) is KeepLease:
             request = Renew.of(request.id, [("", table.keys.lease_tokens.get(request.lease, 0))])
         if type(request) is Renew:
-            self.requests += request.lease_count - 1
-            origin.tenant.requests += request.lease_count - 1
-            origin.leases_in_flight += request.lease_count
+            self._count_leases(origin, request.lease_count, 1)
             self.renewals.admit(table, Renewal(origin, request), receipt_us)
         elif type(request) is KeepAlive:
             self._keep_alive(table, Read(origin, request, receipt_us), request.session)
@@ -250,6 +257,12 @@ class Leadership:
             self.pages += page_rows(request)
             origin.tenant.pages += page_rows(request)
             self.reads.add(Read(origin, request, receipt_us))
+
+    def _count_leases(self, origin: ClientConnection, leases: int, requests: int = 0) -> None:
+        """Count leases as unanswered, or as answered if negative. They replace so many `requests`."""
+        self.requests += leases - requests
+        origin.tenant.requests += leases - requests
+        origin.leases_in_flight += leases
 
     def _keep_alive(self, table: LockTable, read: Read, session_id: int) -> None:
         # While an expiry of the session is in flight, the keep-alive waits for its outcome (L3).
@@ -343,13 +356,15 @@ class Leadership:
         self._outbox.answers(read.origin, (answer,))
 
     def _renewal_done(self, renewal: Renewal, encoded: bytes | None) -> None:
-        self.requests -= len(renewal.items)
-        renewal.origin.tenant.requests -= len(renewal.items)
-        renewal.origin.leases_in_flight -= len(renewal.items)
+        self._count_leases(renewal.origin, -len(renewal.items))
         if encoded is None:
             self._outbox.answers(renewal.origin, [renewal.result()])
         else:
             self._outbox.page(renewal.origin, renewal.request.id, encoded)
+
+    def _bundle_done(self, bundle: Bundle, answers: Sequence[Answer]) -> None:
+        self._count_leases(bundle.origin, -bundle.size)
+        self._outbox.answers(bundle.origin, answers)
 
     # Answering after apply
 

@@ -9,6 +9,7 @@ from msgspec import Raw
 
 from raftlock.locks import Terms
 from raftlock.replica.clients.connection import ClientConnection
+from raftlock.replica.leader.bundles import Bundle
 from raftlock.replica.leases.renewal_groups import RenewalGroup
 from raftlock.replica.scheduler import wake_nobody
 from raftlock_wire.answers import LeaseAnswer, Renewed
@@ -32,6 +33,11 @@ class Renewal:
         self.request = request
         self.items = [_UNANSWERED] * request.lease_count
         self.missing = len(self.items)
+
+    @property
+    def size(self) -> int:
+        """Return the number of leases."""
+        return len(self.items)
 
     def lease(self, position: int, receipt_us: int, *, rev: int = 0) -> RenewItem:
         """Return one lease, to be renewed from `receipt_us`."""
@@ -105,6 +111,16 @@ class GroupRenewal(NamedTuple):
         ]
 
 
+def items_of(bundle: Bundle) -> list[RenewItem]:
+    """Return each lease of a bundle as if it had been handled alone."""
+    revs = (grant.rev for grant in bundle.grants)
+    return [
+        renewal.lease(position, bundle.receipt_us, rev=next(revs, 0))
+        for renewal in [Renewal(bundle.origin, request) for request in bundle.requests]
+        for position in range(len(renewal.items))
+    ]
+
+
 class Read(NamedTuple):
     """A request that is answered from the state once its round is confirmed."""
 
@@ -113,7 +129,8 @@ class Read(NamedTuple):
     receipt_us: int
 
 
-type Waiting = Read | RenewItem | GroupRenewal
+type Renewing = RenewItem | GroupRenewal | Bundle
+type Waiting = Read | Renewing
 
 
 class Reads:

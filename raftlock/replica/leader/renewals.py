@@ -4,24 +4,33 @@ A renewal may wait three times: for its turn, for a logged command on its lease,
 quorum check, for room in a turn to be answered.
 
 `_renew` and `_renewed` handle one lease. The unlogged leases of a large request take the same steps
-together, as a group with one timer. A property test checks that both give the same results.
+together, as a group with one timer, and so do those of a link's frame, as a bundle. Property tests
+check that all three give the same results.
 """
 
 from bisect import insort
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import groupby
-from operator import attrgetter
-from typing import NamedTuple
+from operator import attrgetter, is_
+from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
 from raftlock.locks import Grant, LockTable, OwnLease, RenewalClass, Terms
-from raftlock.locks.queries import own_leases, renewal_answer, renewal_class
+from raftlock.locks.queries import own_grants, own_leases, renewal_answer, renewal_class
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.fair_queue import FairQueue
 from raftlock.replica.leader.batcher import Batcher
-from raftlock.replica.leader.read_index import GroupRenewal, Reads, Renewal, RenewItem
+from raftlock.replica.leader.bundles import Bundle
+from raftlock.replica.leader.read_index import (
+    GroupRenewal,
+    Reads,
+    Renewal,
+    Renewing,
+    RenewItem,
+    items_of,
+)
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.renewal_groups import KnownRequest
 from raftlock.telemetry.counters import Counters
@@ -34,7 +43,7 @@ from raftlock_wire.status import Status
 TOGETHER_MIN = 4
 """The fewest leases of one request and TTL that form a group."""
 TOGETHER_SHARE = 4
-"""This many leases in a group count as one single lease towards the work of a turn."""
+"""This many leases in a group or a bundle count as one single lease towards the work of a turn."""
 GROUP_WORK = 3
 """Forming a group counts as this many single leases, since a request may form hundreds."""
 ENCODED_MIN = 64
@@ -48,7 +57,7 @@ _receipt_us = attrgetter("receipt_us")
 class _DeferredRenewal(NamedTuple):
     """A renew request that waits for its turn: one frame may hold 70,000 leases."""
 
-    renewal: Renewal
+    renewal: Renewal | Bundle
     receipt_us: int
     handled_us: int
     """All input up to this time was handled when it arrived. No later deadline passes it (L3)."""
@@ -66,9 +75,11 @@ class Renewals:
         counters: Counters | None,
         forbidden: Callable[[ClientConnection, Answer], None],
         done: Callable[[Renewal, bytes | None], None],
+        bundle_done: Callable[[Bundle, Sequence[Answer]], None],
     ) -> None:
         """`done` gets each request once all its leases are answered, with the answer if it is encoded.
 
+        `bundle_done` gets the requests that are answered together.
         Renewals of another principal's lock are reported to `forbidden`, for the audit.
         """
         self.leases = leases
@@ -77,10 +88,11 @@ class Renewals:
         self._counters = counters
         self._forbidden = forbidden
         self._done = done
+        self._bundle_done = bundle_done
         self._later: FairQueue[ClientConnection, _DeferredRenewal] = FairQueue()
         self._blocked: dict[int, deque[RenewItem]] = {}
         """Renewals that wait for a logged command, by token, in the order of their receipt."""
-        self._confirmed: deque[RenewItem | GroupRenewal] = deque()
+        self._confirmed: deque[Renewing] = deque()
         """Renewals that have passed their quorum check, and that no turn had room to answer yet."""
         self._work_left = self._answers_left = 0
         self._handled_us = 0
@@ -94,7 +106,7 @@ class Renewals:
             self.answer_confirmed(table, now_us)
         while self._later.count and self._work_left > 0:
             origin, later = self._later.take(limits.RENEW_ITEMS_MAX)
-            self._later.charge(origin, len(later.renewal.items))
+            self._later.charge(origin, later.renewal.size)
             self._start(table, later.renewal, later.receipt_us)
 
     @property
@@ -113,15 +125,18 @@ class Renewals:
 
     # the receipt
 
-    def admit(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
-        """Take a renew request. `receipt_us` was read after the last input of the turn (L4)."""
+    def admit(self, table: LockTable, renewal: Renewal | Bundle, receipt_us: int) -> None:
+        """Take renew requests. `receipt_us` was read after the last input of the turn (L4)."""
         if self._work_left > 0:
             self._start(table, renewal, receipt_us)
         else:
             later = _DeferredRenewal(renewal, receipt_us, self._handled_us)
             self._later.add(renewal.origin, later, limits.RENEW_ITEMS_MAX, renewal.origin.tenant)
 
-    def _start(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
+    def _start(self, table: LockTable, renewal: Renewal | Bundle, receipt_us: int) -> None:
+        if isinstance(renewal, Bundle):
+            self._renew_bundle(table, renewal)
+            return
         count = len(renewal.items)
         alone: Sequence[int] = range(count)
         if count >= TOGETHER_MIN:
@@ -129,6 +144,25 @@ class Renewals:
         self._work_left -= len(alone) + (count - len(alone)) // TOGETHER_SHARE
         for position in alone:
             self._renew(table, renewal.lease(position, receipt_us))
+
+    def _renew_bundle(self, table: LockTable, bundle: Bundle) -> None:
+        """Extend the requests that name only unlogged, exclusive locks. The others go lease by lease."""
+        asked = bundle.leases()
+        stored = table.grants.stored([resource for resource, _ in asked])
+        grants = own_grants(table, asked, stored)
+        waiting = self.leases.in_flight_among([token for _, token in asked])
+        # Each None leaves with its request.
+        bundle.grants, bundle.stored = cast("list[Grant]", grants), stored
+        bundle, others = bundle.split(bundle.may_extend(grants, waiting))
+        self._work_left -= _work_of(bundle)
+        for grant in bundle.grants:
+            self.leases.renew(grant, bundle.receipt_us)
+        if bundle.size:
+            self._reads.add(bundle)
+        if others is not None:
+            self._work_left -= others.size
+            for item in items_of(replace(others, grants=())):
+                self._renew(table, item)
 
     def _renew_together(self, table: LockTable, renewal: Renewal, receipt_us: int) -> list[int]:
         """Extend the leases of a request that can form groups. Return the positions of the others."""
@@ -238,7 +272,7 @@ class Renewals:
 
     # answers, after the quorum check
 
-    def confirmed(self, waiting: RenewItem | GroupRenewal) -> None:
+    def confirmed(self, waiting: Renewing) -> None:
         """Queue a renewal that has passed its quorum check (L4), for `answer_confirmed`."""
         self._confirmed.append(waiting)
 
@@ -249,9 +283,30 @@ class Renewals:
             if isinstance(waiting, GroupRenewal):
                 self._answers_left -= 1 + len(waiting.tokens) // TOGETHER_SHARE
                 self._renewed_together(table, waiting, now_us)
+            elif isinstance(waiting, Bundle):
+                self._renewed_bundle(table, waiting, now_us)
             else:
                 self._answers_left -= 1
                 self._renewed(table, waiting, now_us)
+
+    def _renewed_bundle(self, table: LockTable, bundle: Bundle, now_us: int) -> None:
+        stored = table.grants.stored([grant.resource for grant in bundle.grants])
+        bundle, changed = bundle.split(list(map(is_, stored, bundle.stored, strict=True)))
+        self._answers_left -= _work_of(bundle)
+        if changed is not None:
+            self._answers_left -= changed.size
+            for item in items_of(changed):
+                self._renewed(table, item, now_us)
+        if bundle.size:
+            self._answer_bundle(bundle, now_us)
+
+    def _answer_bundle(self, bundle: Bundle, now_us: int) -> None:
+        self.leases.renewed([grant.token for grant in bundle.grants])
+        if self._counters is not None:
+            self._counters.operation(Renew.code, _OK, bundle.size)
+        ttls_ms = {grant.ttl_ms for grant in bundle.grants}
+        left_ms = {ttl_ms: _left_ms(ttl_ms, bundle.receipt_us, now_us) for ttl_ms in ttls_ms}
+        self._bundle_done(bundle, bundle.answers(left_ms))
 
     def _renewed_together(self, table: LockTable, together: GroupRenewal, now_us: int) -> None:
         if not together.group.is_intact:
@@ -326,9 +381,13 @@ class Renewals:
         """Start a leadership."""
         self._handled_us = elected_us
 
-    def give_up(self, waiting: RenewItem | GroupRenewal, status: Status) -> None:
+    def give_up(self, waiting: Renewing, status: Status) -> None:
         """Answer what this leadership cannot answer any more: NO_QUORUM or UNKNOWN (R4)."""
-        for item in waiting.items() if isinstance(waiting, GroupRenewal) else [waiting]:
+        if isinstance(waiting, Bundle):
+            items = items_of(waiting)
+        else:
+            items = waiting.items() if isinstance(waiting, GroupRenewal) else [waiting]
+        for item in items:
             self._item_done(item, LeaseAnswer(status=int(status)))
 
     def end(self) -> None:
@@ -337,7 +396,10 @@ class Renewals:
             self.give_up(self._confirmed.popleft(), Status.NO_QUORUM)
         while self._later.count:
             _, (renewal, receipt_us, _) = self._later.take(limits.RENEW_ITEMS_MAX)
-            for position in range(len(renewal.items)):
+            if isinstance(renewal, Bundle):
+                self.give_up(renewal, Status.NO_QUORUM)
+                continue
+            for position in range(renewal.size):
                 self.give_up(renewal.lease(position, receipt_us), Status.NO_QUORUM)
         for blocked in self._blocked.values():
             for item in blocked:
@@ -353,6 +415,11 @@ def _is_foreign(grant: Grant | None, item: RenewItem) -> bool:
     """Return whether a renewal names the current grant of another principal (R8)."""
     principal = item.renewal.principal
     return grant is not None and grant.token == item.token and grant.principal != principal
+
+
+def _work_of(bundle: Bundle) -> int:
+    """Return how many single leases a bundle counts as. A request costs about as much as a lease."""
+    return 1 + (len(bundle.requests) + bundle.size) // TOGETHER_SHARE
 
 
 def _has_terms(lease: OwnLease | None, terms: Terms) -> bool:

@@ -27,9 +27,10 @@ from raftlock.replica.admission.refusal_counts import RefusalCounts
 from raftlock.replica.clients import frames as classify
 from raftlock.replica.clients.connections import Clients
 from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.leader.bundles import Bundle
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
-from raftlock.replica.leader.read_index import GroupRenewal, Renewal
+from raftlock.replica.leader.read_index import GroupRenewal, Renewal, items_of
 from raftlock.replica.leader.renewals import Renewals
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.renewal_groups import LockTimers, RenewalGroup
@@ -105,6 +106,12 @@ def watching(cluster: SimCluster) -> Iterator[None]:
             for item in together.items():
                 answered(renewals, item, item.renewal.items[item.position])
 
+        def bundle_answered(renewals: Renewals, bundle: Bundle, _now_us: int) -> None:
+            answers = bundle.answers({grant.ttl_ms: 0 for grant in bundle.grants})
+            leases = [lease for answer in answers for lease in answer.items]
+            for item, lease in zip(items_of(bundle), leases, strict=True):
+                answered(renewals, item, lease)
+
         def encoded(inner: Callable[..., bytes], renewal: Renewal, items: Any) -> bytes:
             data = inner(renewal, items)
             # Check the encoded bytes, which are what the client will read.
@@ -112,6 +119,7 @@ def watching(cluster: SimCluster) -> Iterator[None]:
             return data
 
         _before(stack, Renewals, "_item_done", answered)
+        _before(stack, Renewals, "_answer_bundle", bundle_answered)
         around(Renewal, "encoded", encoded)
         around(Renewals, "_answer_together", all_answered)
         if cluster.mixed is not None:

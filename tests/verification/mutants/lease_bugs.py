@@ -16,6 +16,8 @@ _GROUPS_MODEL = (
     "unit/replica/leases/test_renewal_groups.py::test_leases_in_groups_agree_with_a_dict"
 )
 _TOGETHER = "unit/replica/leases/test_renewals.py::test_grouped_renewals_behave_like_single_ones"
+_BUNDLED = "unit/replica/leases/test_renewals.py::test_bundled_renewals_behave_like_single_ones"
+_MAY_EXTEND = "raftlock.replica.leader.bundles:Bundle.may_extend"
 _FAIRNESS = "unit/replica/leases/test_renewal_fairness.py"
 _READS = "raftlock.replica.leader.read_index:Reads"
 
@@ -153,6 +155,24 @@ BUGS: tuple[Mutant, ...] = (
         breaks="another principal can keep the locks alive by replaying a request (R8)",
         edits=(Edit(f"{_RENEWALS}._renew_again", "== renewal.principal", "is not None"),),
         directed=_TOGETHER,
+    ),
+    Mutant(
+        name="a bundle renewed while a command on a lease is in flight",
+        breaks="a gateway's renewal succeeds, but a command in flight ends or shortens the lease (L3)",
+        edits=(Edit(_MAY_EXTEND, "grant.token not in waiting", "waiting is not None"),),
+        directed=_BUNDLED,
+    ),
+    Mutant(
+        name="a bundle renewed whoever its senders are",
+        breaks="one caller of a gateway can keep another's locks alive (R8)",
+        edits=(Edit(_MAY_EXTEND, "grant.principal == principal", "principal is not None"),),
+        directed=_BUNDLED,
+    ),
+    Mutant(
+        name="a bundle answered by the state at its receipt",
+        breaks="a gateway's renewal succeeds for a lease that ended before the quorum check finished (L4)",
+        edits=(Edit(f"{_RENEWALS}._renewed_bundle", "is_, stored,", "is_, bundle.stored,"),),
+        directed=_BUNDLED,
     ),
     Mutant(
         name="a keep-alive while an Expire of its session is in flight",

@@ -54,6 +54,7 @@ SMALL: Bounds = {
     **_of("raftlock.replica.leases.due_window",
           WINDOW_EXPIRES=(1, 1_500), PROMISED_EXPIRES=(3, 20_000), LATELY_US=(5_000, 20_000)),
     **_of("raftlock.replica.leader.renewals", TOGETHER_MIN=(1, 1, 4), ENCODED_MIN=(1, 64)),
+    **_of("raftlock.replica.leader.bundles", LEASES_MAX=(1, 1_000)),
     **_of("raftlock.replica.leases.renewal_groups", REQUESTS_MAX=(1, 32_768, 32_768)),
 
     **_of("raftlock.replica.leader.batcher",

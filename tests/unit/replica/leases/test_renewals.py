@@ -8,9 +8,12 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftlock.locks.queries import own_leases
+from raftlock.replica.leader import bundles
 from raftlock.replica.leader import renewals as renewing
 from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock_wire import limits
+from raftlock_wire.codec import pack
+from raftlock_wire.link import Sender, wrap
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import Renew
 from raftlock_wire.status import Status
@@ -62,8 +65,7 @@ class Story:
             nodes.cut = {(other, self.leader) for other in nodes.replicas if value}
         elif what.startswith("renew"):
             asked = [(f"r{n}", self.grants[n][1] + what.endswith("tokens")) for n in value]
-            conn = self.stranger if what.endswith("stranger") else self.conn
-            nodes.send(conn, renew(number, *asked))
+            self.renew(number, asked, is_stranger=what.endswith("stranger"))
         else:
             name, token, rev = self.grants[value]
             code, *rest = {
@@ -73,6 +75,10 @@ class Story:
                 "let run out": (int(Op.FORCE_RELEASE), "why", False),
             }[what]
             nodes.send(self.conn, (code, number, name, token, *rest))
+
+    def renew(self, number: int, asked: list[tuple[str, int]], *, is_stranger: bool) -> None:
+        """Send a renew request."""
+        self.nodes.send(self.stranger if is_stranger else self.conn, renew(number, *asked))
 
     def seen(self) -> tuple[Any, ...]:
         """Return the answers since the last call, and what the leader remembers."""
@@ -87,14 +93,31 @@ class Story:
         )
 
 
-def told(story: list[Step], *, together_min: int) -> list[tuple[Any, ...]]:
+class LinkStory(Story):
+    """Renewals come through a gateway, each in a frame with those of two other callers."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.stranger = self.link = self.nodes.connect(self.leader, greet=False, gateway=True)
+        self.nodes.ask(self.link, (int(Op.LINK), 1, 1, 1, None, None, "", True))
+
+    def renew(self, number: int, asked: list[tuple[str, int]], *, is_stranger: bool) -> None:
+        """Send it between a stranger's and the holder's request for one lock."""
+        holder, eve, lock = Sender("", "a:1"), Sender("eve", "a:2"), self.grants[3][:2]
+        frame = pack([renew(number + 100, lock), renew(number, *asked), renew(number + 200, lock)])
+        self.nodes.send_bytes(self.link, wrap([eve, eve if is_stranger else holder, holder], frame))
+
+
+def told(
+    story: list[Step], *, together_min: int, kind: type[Story] = Story
+) -> list[tuple[Any, ...]]:
     """Return what is seen after each step, and when all is well again."""
     end: list[Step] = [("slow disks", False), ("cut off", False), ("wait", 80)]
     with (
         patch.object(renewing, "TOGETHER_MIN", together_min),
         patch.object(renewing, "ENCODED_MIN", 2),
     ):
-        world, seen = Story(), []
+        world, seen = kind(), []
         for number, step in enumerate([*story, *end], 10):
             world.do(number, *step)
             seen.append(world.seen())
@@ -122,6 +145,59 @@ def test_grouped_renewals_behave_like_single_ones(story: list[Step]) -> None:
     together = told(story, together_min=1)
 
     assert together == told(story, together_min=NEVER_TOGETHER)
+
+
+@given(story=st.lists(steps, max_size=10))
+@example([("renew", ALIKE), ("wait", 130), ("renew", EVERY[:4]), ("wait", 500)])
+@example([("renew", EVERY), ("renew as a stranger", ALIKE), ("renew by other tokens", ALIKE)])
+@example([("slow disks", True), ("shorten", 6), ("renew", ALIKE), ("wait", 60)])
+@example([("renew", ALIKE), ("release", 6), ("let run out", 3)])
+@example([("cut off", True), ("renew", ALIKE), ("wait", 400)])
+@example([("let run out", 6), ("make logged", 3), ("wait", 10), ("renew", ALIKE)])
+@pytest.mark.slow
+def test_bundled_renewals_behave_like_single_ones(story: list[Step]) -> None:
+    """The same for the requests of a link's frame."""
+    bundled = told(story, together_min=1, kind=LinkStory)
+
+    with patch.object(renewing, "own_grants", lambda _, asked, __: [None] * len(asked)):
+        assert bundled == told(story, together_min=1, kind=LinkStory)
+
+
+def test_a_links_frame_has_one_waiter_and_leaves_nothing_cached() -> None:
+    """Its requests would take the places of those that clients repeat."""
+    world = LinkStory()
+    leadership = world.nodes.replicas[world.leader].leadership
+    asked = [world.grants[n][:2] for n in ALIKE * 3]
+    frame = pack([renew(number, *asked) for number in range(10, 60)])
+    world.nodes.send_bytes(world.link, wrap([Sender("", "a:1")] * 50, frame))
+
+    world.nodes.step()
+    waiters = len(leadership.reads)
+    world.do(0, "wait", 10)
+
+    statuses = [item[0] for answer in world.seen()[0].values() for item in answer[3]]
+    assert (waiters, statuses) == (1, [Status.OK] * 300)
+    locks = leadership.leases.locks
+    assert (locks.requests, locks.known([token for _, token in asked])) == ({}, [None] * 6)
+
+
+@patch.object(bundles, "LEASES_MAX", 4)
+@patch.object(limits, "TURN_RENEWALS_MAX", 1)
+def test_bundles_wait_for_their_turn_and_end_with_the_leadership() -> None:
+    """No lease stays counted, whether its bundle was started or not."""
+    world = LinkStory()
+    leadership = world.nodes.replicas[world.leader].leadership
+    frame = pack([renew(number, *[world.grants[3][:2]] * 2) for number in range(10, 2_010)])
+    world.do(0, "cut off", True)
+    world.nodes.send_bytes(world.link, wrap([Sender("", "a:1")] * 2_000, frame))
+
+    world.do(0, "wait", 3)
+    _, deferred, _ = leadership.renewals.queue_lengths()
+    world.do(0, "wait", 600)
+
+    statuses = [item[0] for answer in world.seen()[0].values() for item in answer[3]]
+    assert (deferred, statuses) == (997, [Status.NO_QUORUM] * 4_000)
+    assert world.nodes.replicas[world.leader].clients.local[world.link].leases_in_flight == 0
 
 
 def test_each_lease_of_a_large_request_has_its_own_answer() -> None:
