@@ -6,8 +6,8 @@ for four names. Bursts to three times the rate take a tenth of the time. Every c
 and the audit log is on. The loop is open, so latency counts from each request's scheduled time.
 
 The run fails if a lock had two holders or was lost, if the audit log does not name a caller, or if
-a failed request misstates or omits its outcome. Without --kill, any error or election fails it too.
-It needs haproxy and ss.
+a failed request misstates or omits its outcome. A closed connection counts as an unknown outcome.
+Without --kill, any error or election fails the run too. It needs haproxy and ss.
 """
 
 import argparse

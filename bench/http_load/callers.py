@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from bench.http_load.pool import NO_RESPONSE, Pool, Response
+from bench.http_load.pool import CLOSED, Pool, Response
 from bench.http_load.schedule import HOT_NAMES, Arrival, Load, arrivals
 from bench.http_load.tokens import client_id
 from bench.loads.open_loop import BACKLOG_MAX, DRAIN_S, PACE_S
@@ -122,14 +122,16 @@ class Callers:
         seen.requests[second, kind] += 1
         seen.lateness[second].append(sent_s - due_s)
         seen.latencies[second].append(received_s - due_s)
-        body = msgspec.json.decode(text) if status and text.startswith(b"{") else {}
+        body = msgspec.json.decode(text) if type(status) is int and text.startswith(b"{") else {}
         outcome = ""
         if status != 200:
             outcome = body["outcome"] if body.get("outcome") in OUTCOMES else UNSTATED
+            if status == CLOSED:
+                # This is how HAProxy passes on a gateway's death to a connection that was kept alive.
+                outcome = UNKNOWN
             problem = body.get("type", "").rpartition(":")[2]
             if (kind, problem) not in (("acquire", "held"), ("read", "not-found")):
-                what = "no response" if status == NO_RESPONSE else f"{status} {problem}".rstrip()
-                seen.errors[second, f"{kind}: {what}", outcome] += 1
+                seen.errors[second, f"{kind}: {status} {problem}".rstrip(), outcome] += 1
         then(body, outcome, sent_s, received_s)
 
     def _acquire(self, arrival: Arrival) -> None:

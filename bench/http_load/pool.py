@@ -13,14 +13,14 @@ from bench.report.results import BenchError
 
 CONNECTIONS = 256
 """A request that finds them all busy waits, which counts as the generator's lateness."""
-NO_RESPONSE = 0
-"""The status of a request whose connection was lost."""
+CLOSED, NO_RESPONSE = "connection closed", "no response"
+"""In place of a status: the balancer closed the connection, or the run ended first."""
 
 
 class Response(NamedTuple):
     """Times are those of `time.monotonic`."""
 
-    status: int
+    status: int | str
     body: bytes
     sent_s: float
     received_s: float
@@ -50,17 +50,17 @@ class _Connection(asyncio.Protocol):
         self._body += body
 
     def on_message_complete(self) -> None:
-        self._finish(self._parser.get_status_code())
+        self.finish(self._parser.get_status_code())
         if self._parser.should_keep_alive():
             self._pool.free(self)
         else:
-            self.transport.abort()
+            self.transport.close()
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._pool.lost(self)
-        self._finish(NO_RESPONSE)
+        self.finish(CLOSED)
 
-    def _finish(self, status: int) -> None:
+    def finish(self, status: int | str) -> None:
         done, self._done = self._done, None
         if done is not None:
             self._pool.unanswered -= 1
@@ -125,6 +125,6 @@ class Pool:
             task.cancel()
         while self._waiting:
             self._waiting.popleft()[1](Response(NO_RESPONSE, b"", now_s, now_s))
-        for connection in list(self._open):
+        for connection in self._open:
+            connection.finish(NO_RESPONSE)
             connection.transport.abort()
-            connection.connection_lost(None)

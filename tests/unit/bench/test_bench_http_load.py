@@ -14,7 +14,7 @@ from bench.harness.process import program
 from bench.http_load import checks, tiers
 from bench.http_load.audit import audited
 from bench.http_load.callers import UNSTATED, Callers, Hold, Seen
-from bench.http_load.pool import NO_RESPONSE, Response
+from bench.http_load.pool import CLOSED, NO_RESPONSE, Response
 from bench.http_load.schedule import HOT_NAMES, Load, arrivals
 from bench.http_load.tokens import PRINCIPAL_PREFIX, client_id
 from tests.tools import unavailable
@@ -183,6 +183,12 @@ def test_a_failure_without_an_outcome_is_a_violation(monkeypatch, response):
 
     assert {outcome for *_, outcome in seen.errors} == {UNSTATED}
     assert violated(seen.holds, [], errors=seen.errors) == ["failures without an outcome"]
+
+
+def test_a_closed_connection_is_an_error_with_an_unknown_outcome(monkeypatch):
+    seen = seen_with(monkeypatch, b"/acquire", CLOSED, "")
+
+    assert {error[1:] for error in seen.errors} == {("acquire: connection closed", "unknown")}
 
 
 @pytest.mark.slow
