@@ -12,7 +12,7 @@ SHIP_STAMP := $(VENV)/.set-up-to-ship
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-gateway etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,9 +106,8 @@ lint: $(STAMP) ## Check style and types
 bench: $(STAMP) ## Measure the throughput of a temporary local cluster
 	@$(BIN)/python -m bench throughput
 
-bench-gateway: $(STAMP) $(BIN)/etcd go ## Measure HTTP and etcd's API beside etcd, and other clients against a commit (BEFORE=…; needs wrk)
-	@$(BIN)/python -m bench interfaces --rows 'http*,mutex-64' --rounds 3
-	@$(BIN)/python -m bench against $(or $(BEFORE),HEAD) --workload http,command,tasks,pipelined,closed_1 --rounds 2 --slices 4 --seconds 0.5
+bench-page: $(STAMP) $(BIN)/etcd go ## Measure all figures of docs/performance.md and the README, in 22 minutes (PARTS=…)
+	@$(BIN)/python -m bench page $(PARTS)
 
 $(BIN)/etcd: bench/peers/get-etcd | $(RUN_STAMP)
 	@bench/peers/get-etcd $(BIN)

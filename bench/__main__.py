@@ -16,6 +16,7 @@ COMMANDS = (
     *("throughput", "against", "calls", "compare", "interfaces", "etcd", "primitives"),
     *("turnover", "expiry", "scale", "soak", "failover", "clients", "shards", "regions"),
     *("http-load", "overload", "secured", "backup", "audit-bytes", "capacity", "share", "plot"),
+    "page",
 )
 
 try:
@@ -49,7 +50,7 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
         text = module.__doc__ or ""
         command = commands.add_parser(name, help=text.split("\n")[0], description=text, **style)
         module.add_options(command)
-        if name != "plot":
+        if name not in ("plot", "page"):
             command.add_argument("--json", type=writable, metavar="FILE", help="save all results")
     return parser.parse_args(arguments)
 

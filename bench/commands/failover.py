@@ -36,12 +36,13 @@ from bench.report.options import UsageError, count, names_in, positive
 from bench.report.results import BenchError, write
 
 UNPLANNED = ("kill", "stop", "cut")
+FAULTS = (*UNPLANNED, "term")
 REPLICATED_PEERS = ("etcd", "zookeeper")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--fault", choices=(*UNPLANNED, "all", "term"), default="kill", help="all: the first three")
+    add("--fault", default="kill", help=f"some of {', '.join(FAULTS)}; or all: the first three")
     add("--kills", type=count, default=20, help="repetitions of each fault")
     add("--peers", default="etcd", help=f"{', '.join(REPLICATED_PEERS)}, or '' for none")
     add_peer_options(parser)
@@ -57,10 +58,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     wanted = names_in(options.peers, REPLICATED_PEERS, "--peers") if options.peers else []
     peers = [peer for peer in installed(wanted, options) if isinstance(peer, Replicated)]
-    names = list(UNPLANNED) if options.fault == "all" else [options.fault]
+    names = (
+        list(UNPLANNED) if options.fault == "all" else names_in(options.fault, FAULTS, "--fault")
+    )
     left_out = {}
     if "cut" in names and (problem := namespaces.enter()):
-        if options.fault == "cut":
+        if options.fault != "all":
             raise UsageError(f"cannot partition the network: {problem}")
         print(f"skipping the partition: {problem}", file=sys.stderr)
         left_out["cut"] = problem

@@ -1,25 +1,21 @@
-"""Draw the --json results of `compare --curve`, `failover`, `http-load`, `interfaces` and `overload`."""
+"""Draw the --json results of `compare --curve`, `failover`, `http-load` and `overload` as SVG files."""
 
 import argparse
-import textwrap
 from collections import Counter
 from pathlib import Path
 from typing import Any
 
 import matplotlib as mpl
 from matplotlib.figure import Figure
-from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator, NullFormatter
 
 from bench.http_load import drawing
 from bench.report.results import BenchError, reading
-from bench.report.targets import achieved, margin, wanted
 
 BIN_MS = 50
 STYLE: dict[Any, Any] = {"svg.fonttype": "none", "svg.hashsalt": "raftlock", "font.size": 9}
 """Text stays text and ids are fixed, so that the files are small and reproducible."""
 FAULTS = {"kill": "SIGKILL", "stop": "SIGSTOP", "cut": "Network partition", "term": "SIGTERM"}
-VERDICTS = {"met": "tab:blue", "missed": "tab:orange"}
 SYSTEMS = {
     "raftlock": ("raftlock", "3 nodes, fsync", "tab:blue"),
     "etcd": ("etcd", "3 nodes, fsync", "tab:orange"),
@@ -40,7 +36,6 @@ def run(options: argparse.Namespace) -> int:
         "compare": draw_compare,
         "failover": draw_failover,
         "http-load": drawing.draw,
-        "interfaces": draw_interfaces,
         "overload": draw_overload,
     }
     for name in options.results:
@@ -100,33 +95,6 @@ def draw_failover(figure: Figure, results: dict[str, Any], options: dict[str, An
     figure.suptitle(f"Leader failure: a typical one of {options['kills']} faults of each kind")
 
 
-def draw_interfaces(figure: Figure, results: dict[str, Any], _options: dict[str, Any]) -> None:
-    """Draw how far each row is from its target, on a scale where better is always to the right."""
-    rows = [row for row in results["rows"] if row["target"]]
-    if not rows:
-        raise BenchError("no row of this result has a target")
-    figure.set_figheight(1.4 + 0.4 * len(rows))
-    axes = figure.subplots()
-    margins = [1.0 if row["verdict"] == "failed" else margin(row) for row in rows]
-    colors = [VERDICTS.get(row["verdict"], "none") for row in rows]
-    axes.barh(range(len(rows)), [one - 1 for one in margins], 0.6, left=1, color=colors)
-    axes.set_yticks(
-        range(len(rows)), [textwrap.fill(row["title"].replace("`", ""), 28) for row in rows]
-    )
-    axes.set(xscale="log", ylim=(len(rows) - 0.5, -0.5), xlabel="Times as good as the target")
-    axes.set_xlim(min(0.5, min(margins) / 1.1), max(2.0, max(margins) * 1.1))
-    axes.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
-    axes.xaxis.set(major_formatter="{x:g}", minor_formatter=NullFormatter())
-    axes.axvline(1.0, color="black", linewidth=1)
-    axes.grid(axis="x", alpha=0.3)
-    axes.secondary_yaxis("right").set_yticks(range(len(rows)), list(map(_outcome, rows)))
-    handles = [Patch(color=color, label=f"Target {verdict}") for verdict, color in VERDICTS.items()]
-    axes.legend(
-        handles=handles[::-1], loc="lower center", bbox_to_anchor=(0.5, 1), ncols=2, frameon=False
-    )
-    figure.suptitle("Each interface against its target")
-
-
 def draw_overload(figure: Figure, results: dict[str, Any], options: dict[str, Any]) -> None:
     """Draw what each tenant is served, and its latency, against the offered load."""
     steps, capacity = results["steps"], results["capacity"]
@@ -155,10 +123,3 @@ def draw_overload(figure: Figure, results: dict[str, Any], options: dict[str, An
         axes.legend(fontsize=8, loc="lower left", bbox_to_anchor=(0, 1), frameon=False)
     lost = sum(step["locks_lost"] for step in steps)
     figure.suptitle(f"Two tenants without quotas: {lost:,} of {results['locks']:,} held locks lost")
-
-
-def _outcome(row: dict[str, Any]) -> str:
-    if row["verdict"] == "failed":
-        return "failed"
-    _, *reference = row["sides"]
-    return " ".join([achieved(row), *reference]).replace("`", "") + f"\ntarget {wanted(row)}"

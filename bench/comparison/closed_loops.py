@@ -9,7 +9,7 @@ from typing import Any
 import uvloop
 
 from bench.comparison import floor
-from bench.loads.closed_loop import WORKLOADS, Result, failed, summary
+from bench.loads.closed_loop import PIPELINED, WORKLOADS, Result, failed, summary
 from bench.peers.base import Peer
 from bench.peers.warm_up import closed_loop, warmed_up
 from bench.report.machine import machine_line
@@ -18,8 +18,9 @@ from bench.stats.ratios import OURS, entry
 from bench.stats.rounds import interleaved, spread
 
 QUICK_WARM_UP_S = 10.0
-CURVE_CONNECTIONS = 8
-CURVE_DEPTHS = (1, 4, 16, 64, 256)
+CURVE = {f"curve_{depth}": (PIPELINED[0], depth) for depth in (1, 4, 16, 64)} | {
+    "pipelined": PIPELINED
+}
 type Rounds = dict[str, dict[str, list[Result]]]
 """Each round's result, by workload and system."""
 
@@ -33,7 +34,7 @@ def measure(
     """Measure the named workloads and add them to `results`. Return whether raftlock failed."""
     shapes = {name: WORKLOADS[name] for name in names if name in WORKLOADS}
     if options.curve:
-        shapes |= {f"curve_{depth}": (CURVE_CONNECTIONS, depth) for depth in CURVE_DEPTHS}
+        shapes |= CURVE
     rounds: Rounds = {name: {peer.name: [] for peer in systems} for name in shapes}
     floors = []
     warm_up_s = QUICK_WARM_UP_S if options.quick else math.inf
@@ -59,8 +60,8 @@ def measure(
     if options.curve:
         results["curve"] = {
             peer.name: [
-                {"depth": depth, **results["latency"][f"curve_{depth}"][peer.name]}
-                for depth in CURVE_DEPTHS
+                {"depth": depth, **results["latency"][name][peer.name]}
+                for name, (_, depth) in CURVE.items()
             ]
             for peer in systems
         }

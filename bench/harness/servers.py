@@ -55,11 +55,11 @@ class Servers:
         self.processes[number].wait()
         self.processes[number] = self._popen(number)
 
-    def end(self) -> None:
+    def end(self, by: signal.Signals = signal.SIGTERM) -> None:
         for process in self.processes:
             # A stopped process handles SIGTERM only after it is resumed.
             process.send_signal(signal.SIGCONT)
-            process.send_signal(signal.SIGTERM)
+            process.send_signal(by)
         for process in self.processes:
             try:
                 process.wait(STOP_TIMEOUT_S)
@@ -85,14 +85,16 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def servers(commands: Sequence[Sequence[str]], folder: Path) -> Iterator[Servers]:
+def servers(
+    commands: Sequence[Sequence[str]], folder: Path, *, end_by: signal.Signals = signal.SIGTERM
+) -> Iterator[Servers]:
     """Run the commands for the duration of the block."""
     running = Servers(commands, folder)
     try:
         running.start()
         yield running
     finally:
-        running.end()
+        running.end(end_by)
 
 
 async def until_ready(probe: Callable[[], Awaitable[None]], what: str) -> None:

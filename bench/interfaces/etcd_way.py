@@ -11,11 +11,9 @@ import grpc  # type: ignore[import-untyped]
 from aetcd.utils import prefix_range_end
 
 from bench.interfaces.ways import PAGE, Terms
-from bench.peers.etcd_api import LEASE_S
+from bench.peers.etcd_api import LEASE_S, TXN_OPERATIONS_MAX
 from bench.report.results import BenchError
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-
-TXN_OPERATIONS_MAX = 128
 
 
 def _under(prefix: str) -> dict[str, Any]:

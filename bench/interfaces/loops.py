@@ -5,12 +5,13 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from functools import partial
 
 import aetcd
 import uvloop
 
+from bench.interfaces.etcd_way import Grpc
 from bench.interfaces.runner import Measure, Sample, Side
 from bench.interfaces.stage import ETCD, Fixture, Stage, Target, etcd, plain, unique
 from bench.loads.closed_loop import failed
@@ -170,26 +171,45 @@ def etcd_contenders(count: int, *, election: bool = False) -> Side:
     return lambda stage: partial(_repeat, partial(opener, stage.get(etcd)))
 
 
+def _in_threads[C](
+    count: int,
+    connect: Callable[[], AbstractContextManager[C]],
+    cycle: Callable[[C, Guard], object],
+    seconds: float,
+) -> Sample:
+    def work(client: C, window: Window, guard: Guard) -> None:
+        cycle(client, guard)
+        while window.goes_on():
+            cycle(client, guard)
+
+    guards = _guards(count, contended=False)
+    # The client closes first, which ends any call that is stuck.
+    with ThreadPoolExecutor(count) as pool, connect() as client:
+        for length_s in seconds * WARM_UP_SHARE, seconds:
+            list(pool.map(partial(work, client, window := Window(length_s)), guards))
+    return window.sample()
+
+
 def threads(count: int, cluster: Fixture[Target] = plain) -> Side:
     """Return threads that share a Client, each with a lock of its own."""
 
-    def work(client: Client, window: Window, guard: Guard) -> None:
-        while True:
-            with client.lock(guard.name, ttl=TTL_S) as lock:
-                guard.enter(lock)
-                guard.leave()
-            if not window.goes_on():
-                return
+    def cycle(client: Client, guard: Guard) -> None:
+        with client.lock(guard.name, ttl=TTL_S) as lock:
+            guard.enter(lock)
+            guard.leave()
 
-    def measure(target: Target, seconds: float) -> Sample:
-        guards = _guards(count, contended=False)
-        # The client closes first, which ends any call that is stuck.
-        with ThreadPoolExecutor(count) as pool, Client(**target.client_options) as client:
-            for length_s in seconds * WARM_UP_SHARE, seconds:
-                list(pool.map(partial(work, client, window := Window(length_s)), guards))
-        return window.sample()
+    return lambda stage: partial(
+        _in_threads, count, partial(Client, **stage.get(cluster).client_options), cycle
+    )
 
-    return lambda stage: partial(measure, stage.get(cluster))
+
+def etcd_threads(count: int) -> Side:
+    """Return threads that share a blocking gRPC channel, each with a key of its own."""
+
+    def cycle(channel: Grpc, guard: Guard) -> None:
+        channel.lock([guard.name], {})
+
+    return lambda stage: partial(_in_threads, count, partial(Grpc, stage.get(etcd)), cycle)
 
 
 def _one_at_a_time(system: Peer, leader: str, seconds: float) -> Sample:

@@ -17,7 +17,7 @@ from typing import IO
 
 from bench.harness.process import peak_rss, program
 from bench.interfaces.runner import Measure, Sample, Side
-from bench.interfaces.stage import Holding, Stage, Target, held_prefix, logged, plain
+from bench.interfaces.stage import Holding, Stage, Target, etcd, held_prefix, logged, plain
 from bench.report.results import BenchError, expect
 
 POLL_S = 0.02
@@ -74,6 +74,13 @@ def repeated(command: Sequence[str], environment: Mapping[str, str], seconds: fl
 
 def lock_command(stage: Stage) -> Measure:
     return partial(repeated, raftlock("lock", "x", "--", "true"), stage.get(plain).environment)
+
+
+def etcdctl_lock(stage: Stage) -> Measure:
+    if (etcdctl := program("etcdctl")) is None:
+        raise BenchError("etcdctl is not installed (make etcd)")
+    command = [etcdctl, "--endpoints", stage.get(etcd), "lock", "x", "--", "true"]
+    return partial(repeated, command, os.environ)
 
 
 def bare_python(_stage: Stage) -> Measure:

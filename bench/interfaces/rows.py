@@ -107,10 +107,11 @@ def _clients() -> list[Row]:
         Row("tasks", "`AsyncClient`, 200 tasks", RATE,
             {"AsyncClient": loops.tasks(200), "aetcd's lock": loops.aetcd_tasks(200)}, target=10),
         Row("threads", "`Client`, 16 threads", RATE,
-            {"Client": loops.threads(16), "`AsyncClient`, 16 tasks": loops.tasks(16)}, target=0.8),
+            {"Client": loops.threads(16), "`AsyncClient`, 16 tasks": loops.tasks(16),
+             "etcd by grpcio": loops.etcd_threads(16)}, target=0.8),
         Row("command", "`raftlock lock x -- true`", "ms",
-            {"raftlock": processes.lock_command, '`python -c "import asyncio"`': processes.bare_python},
-            target=1.6),
+            {"raftlock": processes.lock_command, '`python -c "import asyncio"`': processes.bare_python,
+             "etcdctl": processes.etcdctl_lock}, target=1.6),
     ]  # fmt: skip
 
 

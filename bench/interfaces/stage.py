@@ -221,13 +221,7 @@ def servers_of(_stage: Stage, system: Etcd) -> Iterator[Running]:
     if problem := system.missing():
         raise BenchError(problem)
     with fresh_servers(system) as running:
-        try:
-            yield running
-        finally:
-            if system.name == Etcd.name:
-                # Asked to stop, etcd's leader would spend seconds looking for a successor.
-                for process in running.servers.processes:
-                    process.kill()
+        yield running
 
 
 ETCD = Etcd()

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import signal
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -91,7 +92,8 @@ class Etcd:
             async with aclosing(Client(clients[0])) as client:
                 await client.lease()
 
-        with servers(commands, folder) as started:
+        # Asked to stop, etcd's leader would spend seconds looking for a successor.
+        with servers(commands, folder, end_by=signal.SIGKILL) as started:
             asyncio.run(until_ready(probe, self.name))
             yield Running(clients, started)
 

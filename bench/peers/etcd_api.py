@@ -5,7 +5,7 @@ grant. The revision serves as the fencing token.
 """
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import grpc  # type: ignore[import-untyped]
@@ -15,18 +15,27 @@ from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 
 CALL_TIMEOUT_S = 10.0
 LEASE_S = 300
+TXN_OPERATIONS_MAX = 128
 
 
 def acquire_request(key: bytes, lease: int) -> bytes:
     """Return a Txn: if the key's create revision is 0, put it with the lease."""
-    put = pb.PutRequest(key=key, value=b"bench", lease=lease)
-    return _if_created_at(key, 0, pb.RequestOp(request_put=put))
+    return _if_created_at(key, 0, _put(key, lease))
+
+
+def fill_request(keys: Iterable[bytes], lease: int) -> bytes:
+    """Return a Txn that puts the keys with the lease, without a condition."""
+    return pb.TxnRequest(success=[_put(key, lease) for key in keys]).SerializeToString()
 
 
 def release_request(key: bytes, revision: int) -> bytes:
     """Return a Txn: if the key's create revision is this grant's, delete it."""
     delete = pb.DeleteRangeRequest(key=key)
     return _if_created_at(key, revision, pb.RequestOp(request_delete_range=delete))
+
+
+def _put(key: bytes, lease: int) -> pb.RequestOp:
+    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"bench", lease=lease))
 
 
 def _if_created_at(key: bytes, revision: int, then: pb.RequestOp) -> bytes:
@@ -60,6 +69,7 @@ class Client:
             target = "ipv4:" + ",".join(addresses)
         self.channel: Any = grpc.aio.insecure_channel(target, options=options)
         self._txn = self.channel.unary_unary("/etcdserverpb.KV/Txn")
+        self._range = self.channel.unary_unary("/etcdserverpb.KV/Range")
         self._status = self.channel.unary_unary("/etcdserverpb.Maintenance/Status")
         self._grant = self.channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
         self._lock = self.channel.unary_unary("/v3lockpb.Lock/Lock")
@@ -81,8 +91,15 @@ class Client:
             status = pb.StatusResponse.FromString(await self._status(b"", timeout=1.0))
         return status.header.member_id == status.leader if status.leader else None
 
-    async def lease(self) -> int:
-        request = pb.LeaseGrantRequest(TTL=LEASE_S).SerializeToString()
+    async def count(self) -> int:
+        """Return the number of all keys."""
+        request = pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True).SerializeToString()
+        with _refusals():
+            answer = await self._range(request, timeout=CALL_TIMEOUT_S)
+        return pb.RangeResponse.FromString(answer).count
+
+    async def lease(self, ttl_s: int = LEASE_S) -> int:
+        request = pb.LeaseGrantRequest(TTL=ttl_s).SerializeToString()
         with _refusals():
             answer = await self._grant(request, timeout=CALL_TIMEOUT_S)
         return pb.LeaseGrantResponse.FromString(answer).ID

@@ -10,6 +10,7 @@ import logging
 import os
 import re
 import shutil
+import signal
 import subprocess
 from collections.abc import AsyncIterator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -115,7 +116,7 @@ class ZooKeeper:
             async with sessions(addresses):
                 pass
 
-        with servers(commands, folder) as processes:
+        with servers(commands, folder, end_by=signal.SIGKILL) as processes:
             asyncio.run(until_ready(probe, self.name))
             yield Running(addresses, processes)
 
@@ -143,10 +144,7 @@ class ZooKeeper:
     async def role(self, address: str) -> bool | None:
         try:
             async with asyncio.timeout(1.0):
-                reader, writer = await asyncio.open_connection(*host_and_port(address))
-                with contextlib.closing(writer):
-                    writer.write(b"srvr")
-                    return leads(await reader.read())
+                return leads(await srvr(address))
         except OSError, TimeoutError:
             return None
 
@@ -156,9 +154,17 @@ class ZooKeeper:
                 group.create_task(_probe(running.addresses, probe))
 
 
-def leads(srvr: bytes) -> bool | None:
+async def srvr(address: str) -> bytes:
+    """Return a server's report on itself."""
+    reader, writer = await asyncio.open_connection(*host_and_port(address))
+    with contextlib.closing(writer):
+        writer.write(b"srvr")
+        return await reader.read()
+
+
+def leads(report: bytes) -> bool | None:
     """Return whether a server leads, from its answer to `srvr`; None if it is not serving."""
-    mode = re.search(rb"^Mode: (\w+)", srvr, re.MULTILINE)
+    mode = re.search(rb"^Mode: (\w+)", report, re.MULTILINE)
     return mode[1] == b"leader" if mode else None
 
 

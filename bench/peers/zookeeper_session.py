@@ -8,7 +8,7 @@ import asyncio
 import struct
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, cast
 
 from kazoo.exceptions import EXCEPTIONS  # type: ignore[import-untyped]
@@ -40,6 +40,28 @@ class Request(NamedTuple):
 
 def _request(record: Any) -> Request:
     return Request(record.type, bytes(record.serialize()))
+
+
+def _create(path: str) -> Any:
+    return serialization.Create(path, b"bench", OPEN_ACL_UNSAFE, _EPHEMERAL)
+
+
+def create_request(path: str) -> Request:
+    return _request(_create(path))
+
+
+def delete_request(path: str) -> Request:
+    return _request(serialization.Delete(path, _ANY_VERSION))
+
+
+def fill_request(paths: Iterable[str]) -> Request:
+    """Return a multi-operation that creates the nodes. Its error code is OK even if it fails."""
+    return _request(serialization.Transaction([_create(path) for path in paths]))
+
+
+def refusal(error: int) -> str | None:
+    """Return the name of an error code, or None for OK."""
+    return None if error == OK else EXCEPTIONS[error].__name__
 
 
 class Session(asyncio.Protocol):
@@ -76,7 +98,7 @@ class Session(asyncio.Protocol):
             serialization.Connect(0, 0, round(SESSION_S * 1_000), 0, bytes(16), False)
         ).body
         # The handshake has no error field: a server that refuses a session disconnects.
-        self._in_flight.append(lambda _: _settle(self._opened, not self._lost))
+        self._in_flight.append(lambda _: settle(self._opened, not self._lost))
         self._transport.write(_LENGTH.pack(len(hello)) + hello)
         self._loop.call_later(SESSION_S / 3, self._keep_alive)
 
@@ -117,21 +139,25 @@ class Session(asyncio.Protocol):
         if self._lost:
             return
         if self._loop.time() - self._heard_at >= SESSION_S:
-            self._transport.abort()
+            self.abort()
             return
         if self._opened.done():
             self.send(_request(serialization.Ping()))
         self._loop.call_later(SESSION_S / 3, self._keep_alive)
 
+    def abort(self) -> None:
+        """Drop the connection, and leave the session to expire."""
+        self._transport.abort()
+
     async def close(self) -> None:
         """End the session now, so that its nodes do not expire during a later measurement."""
         closed: asyncio.Future[int] = self._loop.create_future()
-        self.send(_request(serialization.Close()), lambda error: _settle(closed, error))
+        self.send(_request(serialization.Close()), lambda error: settle(closed, error))
         await closed
         self._transport.close()
 
 
-def _settle(future: asyncio.Future[Any], value: object) -> None:
+def settle(future: asyncio.Future[Any], value: object) -> None:
     if not future.cancelled():
         future.set_result(value)
 
@@ -141,8 +167,7 @@ class NodeSlot:
 
     def __init__(self, session: Session, path: str, tally: PeerTally) -> None:
         self._session, self._tally = session, tally
-        self._create = _request(serialization.Create(path, b"bench", OPEN_ACL_UNSAFE, _EPHEMERAL))
-        self._delete = _request(serialization.Delete(path, _ANY_VERSION))
+        self._create, self._delete = create_request(path), delete_request(path)
         self._held, self._sent_at = False, 0.0
         self.running = True
 
@@ -151,8 +176,7 @@ class NodeSlot:
         self._session.send(self._delete if self._held else self._create, self._answered)
 
     def _answered(self, error: int) -> None:
-        name = None if error == OK else EXCEPTIONS[error].__name__
-        self._tally.record(time.perf_counter() - self._sent_at, name)
+        self._tally.record(time.perf_counter() - self._sent_at, refusal(error))
         self._held ^= error == OK
         if self.running and error != CONNECTION_LOSS:
             self.send()

@@ -61,10 +61,16 @@ def machine() -> dict[str, Any]:
 
 
 def commit() -> str | None:
-    """Return the current commit, with "-dirty" if files changed; None outside a repository."""
-    command = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty"]
-    try:
+    """Return the current commit, with "-dirty" if code changed; None outside a repository."""
+
+    def git(*arguments: str) -> str:
+        command = ["git", "-C", str(Path(__file__).parents[2]), *arguments]
         return subprocess.check_output(command, text=True, stderr=subprocess.DEVNULL).strip()
+
+    try:
+        # Not what a measurement itself rewrites, or the next one would count as dirty.
+        changed = git("diff", "--name-only", "HEAD", "--", ":!bench/results", ":!docs", ":!*.md")
+        return git("describe", "--always") + "-dirty" * bool(changed)
     except OSError, subprocess.CalledProcessError:
         return None
 

@@ -1,9 +1,7 @@
-"""A row of `bench interfaces` and its target, in the words that its table, plot and page share."""
+"""A row of `bench interfaces` and its target."""
 
 from collections.abc import Mapping
 from typing import Any
-
-from bench.report.table import cell
 
 UNITS = {
     "per_second": "/s",
@@ -33,10 +31,6 @@ def margin(row: Result) -> float:
     """Return how many times as good as its target a row is: 1 or more if it is met."""
     over = _judged(row) / float(row["target"])
     return over if row["figure"] == "per_second" else 1 / over
-
-
-def achieved(row: Result) -> str:
-    return f"{cell(_judged(row))}{_unit(row)}"
 
 
 def wanted(row: Result) -> str:

@@ -6,11 +6,14 @@ from functools import partial
 
 import pytest
 
-from bench.harness.servers import Running
+from bench.comparison import turnover
+from bench.harness.servers import Refused, Running
+from bench.loads.turnover import HeldLocks
 from bench.loads.waiters import Waiter, connected
 from bench.peers.base import Peer
 from bench.peers.raftlock import Raftlock
 from bench.peers.selection import PEERS
+from bench.peers.tables import TABLES
 from bench.peers.warm_up import closed_loop, fresh_servers, leader_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers"), pytest.mark.slow]
@@ -47,3 +50,26 @@ async def test_waiters_hold_the_lock_one_at_a_time(system: System) -> None:
         await asyncio.gather(*map(hold, waiters))
 
     assert steps == ["in", "out"] * 3
+
+
+@pytest.mark.parametrize("name", TABLES)
+def test_a_table_holds_what_the_turnover_believes_and_refuses_the_rest(name: str) -> None:
+    async def check(running: Running) -> None:
+        async with TABLES[name](await leader_of(peer, running), 2) as tables:
+            await turnover.fill(tables, held)
+            tally, _ = await turnover.turn_over(tables, held, 1.0)
+            assert (bool(tally.latencies), tally.statuses) == (True, {})
+            assert await tables[0].count() == len(held)
+
+            token = await tables[0].acquire("one")
+            with pytest.raises(Refused):
+                await tables[1].acquire("one")
+            await tables[1].release("one", token)
+            with pytest.raises(Refused):
+                await tables[0].release("one", token)
+
+    peer, held = PEERS[name](), HeldLocks(2_500, ttl_s=60)
+    if why := peer.missing():
+        pytest.skip(why)
+    with fresh_servers(peer) as running:
+        asyncio.run(check(running))

@@ -100,21 +100,6 @@ def test_rows_are_selected_by_name_group_or_pattern(capsys):
     assert names == ["http", "csv-disk", "csv-nodes", "mutex-1", "mutex-64"]
 
 
-def test_the_plot_shows_each_target_and_a_row_that_failed(run, tmp_path):
-    pair = {"ours": giving("per_second", 5), "theirs": giving("per_second", 2)}
-    run([
-        Row("a", "A", "per_second", pair, target=2),
-        Row("b", "B", "s", {"ours": giving("s", 4.5)}, compared=False, target=3),
-        Row("c", "C", "s", {"ours": lambda _: 1 / 0}, compared=False, target=3),
-    ])  # fmt: skip
-
-    assert main(["plot", str(tmp_path / "result.json"), "--into", str(tmp_path)]) == 0
-
-    plot = (tmp_path / "interfaces.svg").read_text().replace("\N{MULTIPLICATION SIGN}", "x")
-    for text in "2.5x theirs", "target ≥ 2x", "4.5 s", "target ≤ 3 s", "failed":
-        assert f">{text}<" in plot
-
-
 @pytest.mark.parametrize("way", [ways.Threads, ways.Tasks])
 def test_a_call_is_timed_only_if_its_answer_is_right(lock_service, way):
     connect = partial(way, SimpleNamespace(client_options={"endpoints": lock_service.endpoint}))
