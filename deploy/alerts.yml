@@ -185,6 +185,51 @@ groups:
         annotations:
           summary: "The gateway of {{ $labels.instance }} has no link to shard {{ $labels.to_shard }}."
           description: "shard_unreachable or cluster_unreachable in the log says why."
+      - alert: RaftlockGatewayDown
+        expr: up{job="raftlock-gateway"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} is down."
+          description: "The last line of its log says why it exited. The other gateways carry its load."
+      - alert: RaftlockGatewayBusy
+        expr: rate(raftlock_gateway_cpu_seconds_total{job=~"raftlock|raftlock-gateway"}[5m]) > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A gateway worker of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of a core."
+          description: "It can use only one, and latency rises steeply near that. Add gateways, or raise the autoscaler's maximum."
+      - alert: RaftlockHttpUnavailable
+        expr: >-
+          sum by (shard, instance) (rate(raftlock_http_requests_total{job=~"raftlock|raftlock-gateway", route!="/readyz", code="503"}[5m]))
+          / sum by (shard, instance) (rate(raftlock_http_requests_total{job=~"raftlock|raftlock-gateway", route!="/readyz"}[5m]))
+          > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} answers {{ $value | humanizePercentage }} of HTTP requests with 503."
+          description: "A shard has no leader, the gateway or a leader is overloaded, or JWTs cannot be verified in time."
+      - alert: RaftlockHttpSlow
+        # Not acquires, which may wait for a lock.
+        expr: >-
+          histogram_quantile(0.99, sum by (shard, instance, le)
+          (rate(raftlock_http_request_duration_seconds_bucket{job=~"raftlock|raftlock-gateway", route=~"/api/v1/locks/renew|/api/v1/locks/release"}[5m])))
+          > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 time of HTTP renewals and releases on {{ $labels.instance }} exceeds 250 ms."
+          description: "If only this gateway is slow, look at its CPU. Otherwise look at the leaders' write latency."
+      - alert: RaftlockJwtCacheMisses
+        # The floor of 100 a second keeps a gateway with few callers quiet.
+        expr: >-
+          rate(raftlock_jwts_accepted_total{job=~"raftlock|raftlock-gateway", how="verified"}[5m]) > 100
+          > ignoring (how) rate(raftlock_jwts_accepted_total{job=~"raftlock|raftlock-gateway", how="cached"}[5m])
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} verifies most JWTs anew, which costs CPU time."
+          description: "Balance by a hash of the Authorization header, run one worker in each gateway, and let callers reuse their tokens."
       - alert: RaftlockLateExpiry
         expr: raftlock_deadline_overdue_seconds{job="raftlock"} > 1
         for: 30s

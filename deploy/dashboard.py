@@ -10,7 +10,9 @@ from typing import Any, NamedTuple
 FILE = Path(__file__).parent / "grafana-dashboard.json"
 COLUMNS = 24
 HEIGHT = 7
-OF = '{job="$job", shard=~"$shard", instance=~"$instance"}'
+JOBS = 'job=~"$job|$job-gateway"'
+"""The nodes, and their separate gateways."""
+OF = f'{{{JOBS}, shard=~"$shard", instance=~"$instance"}}'
 KEY_OPERATIONS = "write_keys|read_keys|compact_keys|grant_lease|revoke_lease|read_lease|list_leases"
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 
@@ -180,8 +182,23 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
             latency("Event loop lag", "raftlock_loop_stall_seconds", "Stalls over 50 ms delay lease expiry."),
             Panel("Longest stall", "s", "Since the process started.", ((now("raftlock_loop_longest_stall_seconds"), "{{instance}}"),)),
             Panel("Queue lengths", "short", "", ((now("raftlock_queue_length", "instance, queue"), "{{instance}} {{queue}}"),)),
-            Panel("CPU", "percentunit", "Of one core.", ((f"rate(process_cpu_seconds_total{OF}[$__rate_interval])", "{{instance}}"), (f"rate(raftlock_gateway_cpu_seconds_total{OF}[$__rate_interval])", "{{instance}} gateway"))),
+            Panel("CPU", "percentunit", "Of one core.", ((f"rate(process_cpu_seconds_total{OF}[$__rate_interval])", "{{instance}}"),)),
             Panel("Memory", "bytes", "Resident.", ((f"process_resident_memory_bytes{OF}", "{{instance}}"), (now("raftlock_gateway_resident_memory_bytes"), "{{instance}} gateway"))),
+        ),
+    ),
+    (
+        "Gateways",
+        (
+            Panel("Gateways", "short", "1 while it serves, and its restarts per five minutes.", (
+                (now("raftlock_gateway_up"), "{{instance}} {{worker}} up"),
+                (f"sum by (instance) (increase(raftlock_gateway_restarts_total{OF}[5m]))", "{{instance}} restarts"),
+            )),
+            Panel("HTTP responses", "reqps", "By status code. 499 means that the client disconnected.", ((rate("raftlock_http_requests_total", "code"), "{{code}}"),)),
+            latency("HTTP latency", "raftlock_http_request_duration_seconds", "Includes time spent waiting for a lock.", "route"),
+            Panel("Gateway CPU", "percentunit", "A worker is saturated at one core.", ((rate("raftlock_gateway_cpu_seconds_total", "instance, worker"), "{{instance}} {{worker}}"),), 6),
+            Panel("HTTP requests by gateway", "reqps", "Uneven if a few connections or credentials are busy.", ((rate("raftlock_http_requests_total", "instance"), "{{instance}}"),), 6),
+            Panel("HTTP connections", "short", "Few behind a balancer that reuses them.", ((now("raftlock_http_connections", "instance"), "{{instance}}"),), 6),
+            Panel("JWTs", "ops", "Verified anew, or found in the cache.", ((rate("raftlock_jwts_accepted_total", "how"), "{{how}}"),), 6),
         ),
     ),
     (
@@ -193,12 +210,6 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
                 (rate("raftlock_peer_connections_refused_total", "reason"), "{{reason}}"),
                 (rate("raftlock_refused_by_peer_total", "instance, peer"), "{{instance}} refused by node {{peer}}"),
             )),
-            Panel("Gateways", "short", "1 while it serves, and its restarts per five minutes.", (
-                (now("raftlock_gateway_up"), "{{instance}} up"),
-                (f"sum by (instance) (increase(raftlock_gateway_restarts_total{OF}[5m]))", "{{instance}} restarts"),
-            )),
-            Panel("HTTP responses", "reqps", "By status code. 499 means that the client disconnected.", ((rate("raftlock_http_requests_total", "code"), "{{code}}"),)),
-            latency("HTTP latency", "raftlock_http_request_duration_seconds", "Includes time spent waiting for a lock.", "route"),
             Panel("Network traffic", "Bps", "Frames of all nodes.", (
                 (rate("raftlock_received_bytes_total", "from"), "from {{from}}"),
                 (rate("raftlock_sent_bytes_total", "to"), "to {{to}}"),
@@ -277,7 +288,7 @@ def dashboard() -> dict[str, Any]:
                 {"name": "datasource", "type": "datasource", "query": "prometheus"},
                 _values("job", "job", "", many=False),
                 _values("shard", "shard", '{job="$job"}', many=True),
-                _values("instance", "instance", '{job="$job", shard=~"$shard"}', many=True),
+                _values("instance", "instance", f'{{{JOBS}, shard=~"$shard"}}', many=True),
             ]
         },
         "panels": panels(),

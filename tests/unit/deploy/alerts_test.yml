@@ -287,6 +287,99 @@ tests:
               summary: "a cannot reload its tls files."
               description: "The previous files stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why."
 
+  - name: a gateway in trouble beside healthy ones
+    interval: 1m
+    input_series:
+      - series: 'up{job="raftlock-gateway", instance="bad"}'
+        values: "0x40"
+      - series: 'up{job="raftlock-gateway", instance="good"}'
+        values: "1 0 1x38"
+      - series: 'raftlock_gateway_cpu_seconds_total{job="raftlock-gateway", instance="bad", worker="0"}'
+        values: "0+54x40"
+      - series: 'raftlock_gateway_cpu_seconds_total{job="raftlock-gateway", instance="good", worker="0"}'
+        values: "0+48x40"
+      - series: 'raftlock_http_requests_total{job="raftlock-gateway", instance="bad", route="/api/v1/locks/release", code="200"}'
+        values: "0+950x40"
+      - series: 'raftlock_http_requests_total{job="raftlock-gateway", instance="bad", route="/api/v1/locks/release", code="503"}'
+        values: "0+50x40"
+      - series: 'raftlock_http_requests_total{job="raftlock-gateway", instance="good", route="/api/v1/locks/release", code="200"}'
+        values: "0+995x40"
+      - series: 'raftlock_http_requests_total{job="raftlock-gateway", instance="good", route="/api/v1/locks/release", code="503"}'
+        values: "0+5x40"
+      - series: 'raftlock_http_requests_total{job="raftlock-gateway", instance="good", route="/readyz", code="503"}'
+        values: "0+50x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="bad", route="/api/v1/locks/release", le="0.25"}'
+        values: "0+90x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="bad", route="/api/v1/locks/release", le="1.0"}'
+        values: "0+100x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="bad", route="/api/v1/locks/release", le="+Inf"}'
+        values: "0+100x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="good", route="/api/v1/locks/release", le="0.25"}'
+        values: "0+100x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="good", route="/api/v1/locks/release", le="1.0"}'
+        values: "0+100x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="good", route="/api/v1/locks/release", le="+Inf"}'
+        values: "0+100x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="good", route="/api/v1/locks/acquire", le="0.25"}'
+        values: "0+0x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="good", route="/api/v1/locks/acquire", le="1.0"}'
+        values: "0+100x40"
+      - series: 'raftlock_http_request_duration_seconds_bucket{job="raftlock-gateway", instance="good", route="/api/v1/locks/acquire", le="+Inf"}'
+        values: "0+100x40"
+      - series: 'raftlock_jwts_accepted_total{job="raftlock-gateway", instance="bad", worker="0", how="verified"}'
+        values: "0+12000x40"
+      - series: 'raftlock_jwts_accepted_total{job="raftlock-gateway", instance="bad", worker="0", how="cached"}'
+        values: "0+6000x40"
+      - series: 'raftlock_jwts_accepted_total{job="raftlock-gateway", instance="good", worker="0", how="verified"}'
+        values: "0+12000x40"
+      - series: 'raftlock_jwts_accepted_total{job="raftlock-gateway", instance="good", worker="0", how="cached"}'
+        values: "0+60000x40"
+      - series: 'raftlock_jwts_accepted_total{job="raftlock-gateway", instance="idle", worker="0", how="verified"}'
+        values: "0+600x40"
+      - series: 'raftlock_jwts_accepted_total{job="raftlock-gateway", instance="idle", worker="0", how="cached"}'
+        values: "0+0x40"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RaftlockGatewayDown}
+      - eval_time: 40m
+        alertname: RaftlockGatewayDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock-gateway, instance: bad}
+            exp_annotations:
+              summary: "The gateway bad is down."
+              description: "The last line of its log says why it exited. The other gateways carry its load."
+      - {eval_time: 9m, alertname: RaftlockGatewayBusy}
+      - eval_time: 40m
+        alertname: RaftlockGatewayBusy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock-gateway, worker: "0", instance: bad}
+            exp_annotations:
+              summary: "A gateway worker of bad uses 90% of a core."
+              description: "It can use only one, and latency rises steeply near that. Add gateways, or raise the autoscaler's maximum."
+      - {eval_time: 9m, alertname: RaftlockHttpUnavailable}
+      - eval_time: 40m
+        alertname: RaftlockHttpUnavailable
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: "bad answers 5% of HTTP requests with 503."
+              description: "A shard has no leader, the gateway or a leader is overloaded, or JWTs cannot be verified in time."
+      - {eval_time: 9m, alertname: RaftlockHttpSlow}
+      - eval_time: 40m
+        alertname: RaftlockHttpSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: "The p99 time of HTTP renewals and releases on bad exceeds 250 ms."
+              description: "If only this gateway is slow, look at its CPU. Otherwise look at the leaders' write latency."
+      - {eval_time: 29m, alertname: RaftlockJwtCacheMisses}
+      - eval_time: 40m
+        alertname: RaftlockJwtCacheMisses
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock-gateway, worker: "0", instance: bad}
+            exp_annotations:
+              summary: "bad verifies most JWTs anew, which costs CPU time."
+              description: "Balance by a hash of the Authorization header, run one worker in each gateway, and let callers reuse their tokens."
+
   - name: a gateway that restarts once, and later keeps dying
     interval: 1m
     input_series:

@@ -32,7 +32,9 @@ VALUES = {
     "reason": {*REFUSALS, *CLIENT_REASONS, *PEER_REASONS, *HTTP_REASONS},
     "role": {"leader"},
     "kind": {"segment", "gap", "dropped", *FAILURES},
-    "code": {"500"},
+    "code": {"500", "503"},
+    "how": {"verified", "cached"},
+    "route": {"/api/v1/locks/renew", "/api/v1/locks/release"},
 }
 
 
