@@ -32,7 +32,7 @@ CHART = Path(os.environ.get("HELM_TEST_CHART") or ROOT / "deploy/helm/raftlock")
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 CONTROLLERS = (
     "statefulset,job,endpointslice,disruption,serviceaccount,root-ca-cert-publisher,"
-    "garbagecollector,pvc-protection"
+    "garbagecollector,pvc-protection,deployment,replicaset,horizontalpodautoscaling"
 )
 
 

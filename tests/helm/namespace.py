@@ -12,6 +12,7 @@ from tests.helm.control_plane import CHART
 MANUAL = (ROOT / "docs/kubernetes.md").read_text()
 GROUPS = {
     "statefulsets": "apis/apps/v1",
+    "deployments": "apis/apps/v1",
     "jobs": "apis/batch/v1",
     "cronjobs": "apis/batch/v1",
     "endpointslices": "apis/discovery.k8s.io/v1",
@@ -49,7 +50,10 @@ class Namespace:
         return {item["metadata"]["name"]: item for item in self.get(kind, "")["items"]}
 
     def node_pods(self):
-        found = self.get("pods", "?labelSelector=app.kubernetes.io/component=node")
+        return self.pods_of("node")
+
+    def pods_of(self, component):
+        found = self.get("pods", f"?labelSelector=app.kubernetes.io/component={component}")
         return {pod["metadata"]["name"]: pod for pod in found["items"]}
 
     def create(self, kind, body):

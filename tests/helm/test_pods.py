@@ -344,6 +344,34 @@ def test_a_restore_into_two_shards_keeps_etcd_keys_and_raises_tokens(release, mo
     assert behind("etcd") == {"raftlock-1"}
 
 
+def test_gateways_serve_both_shards_to_a_service_account_and_stop_cleanly(release):
+    namespace, nodes = release.namespace, [release.pod(1), release.pod("s1-1")]
+    release.upgrade("--wait", gateway={"enabled": True, "autoscaling": {"minReplicas": 1}})
+    (name,) = namespace.pods_of("gateway")
+    pod = release.kubelet.pods[name]
+    token = namespace.kubectl("create", "token", "default", f"--audience={SERVICE}").strip()
+    ca = namespace.get("configmaps", "raftlock-gateway-ca")["data"]["ca.crt"]
+
+    def status(resource):
+        wish = {"resourceId": resource, "clientId": "test", "ttl": 600}
+        tls = ssl.create_default_context(cadata=ca)
+        with httpx.Client(verify=tls, trust_env=False, timeout=30) as client:
+            return client.post(
+                f"https://{pod.address}:7420/api/v1/locks/acquire",
+                json=wish,
+                headers={"Authorization": f"Bearer {token}"},
+                extensions={"sni_hostname": "raftlock-gateway.locks.svc"},
+            ).status_code
+
+    assert [status(f"billing/{{{NAME_ON[shard]}}}") for shard in (0, 1)] == [200, 200]
+    assert status("payroll/x") == 403
+    assert pod.passes("livenessProbe")
+
+    release.upgrade(gateway={"enabled": False})
+    release.wait(lambda: pod.exit_code is not None, "the gateway has ended")
+    assert (pod.exit_code, [release.pod(1), release.pod("s1-1")]) == (0, nodes)
+
+
 def test_one_shard_is_restored_while_the_other_keeps_its_locks(release, moto):  # noqa: F811
     namespace, survivor = release.namespace, release.pod(1)
     namespace.kubectl("create", "job", "backup-set", "--from=cronjob/raftlock-backup")

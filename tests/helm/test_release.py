@@ -62,7 +62,7 @@ def test_the_gateway_has_a_key_of_its_own_that_can_be_replaced(namespace):
     assert len(keys) == 2
 
 
-def test_an_upgrade_never_introduces_the_gateway_permission(namespace):
+def test_an_upgrade_without_gateways_does_not_introduce_their_permission(namespace):
     """Pods of 0.2.0, whose chart wrote no such annotation, could not load the file."""
     namespace.helm("install")
     namespace.kubectl("annotate", "secret", "raftlock-access", "raftlock/allows-gateway-")
@@ -235,7 +235,9 @@ def test_the_production_values_give_restricted_pods_and_all_alerts(namespace, tm
     originals = [rule for group in source["groups"] for rule in group["rules"]]
     assert [r["annotations"] for r in shared] == [r["annotations"] for r in originals]
     for rule in (*shared, own):
-        assert rule["expr"].count("{") == rule["expr"].count(f'{{job="{job}"') > 0
+        jobs = re.findall(r'\{job=~?"(.*?)"', rule["expr"])
+        assert rule["expr"].count("{") == len(jobs) > 0
+        assert set("|".join(jobs).split("|")) <= {job, f"{job}-gateway"}
     if not shutil.which("promtool"):
         unavailable("promtool is not installed")
     (tmp_path / "rules.yml").write_text(yaml.safe_dump(spec))

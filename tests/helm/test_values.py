@@ -6,6 +6,7 @@ from tests.helm.control_plane import CHART, Refused
 from tests.helm.namespace import Namespace
 
 KEY = "raftlock_" + "k" * 43
+ON = {"enabled": True}
 REFUSALS = [
     ({"replica": 3}, "additional properties 'replica' not allowed"),
     ({"replicas": 4}, "'/replicas': value must be one of 1, 3, 5, 7"),
@@ -27,6 +28,12 @@ REFUSALS = [
     ({"access": {"file": '[keys]\nadmin = "sha256:0"'}}, 'generates the key "admin"'),
     ({"access": {"file": "#", "existingSecret": "mine"}}, "not both"),
     ({"access": {"serviceAccountTokens": {"enabled": True}}}, "serviceAccountTokens.issuer"),
+    ({"gateway": {"autoscaling": {"cpu": "2"}}}, "'/gateway/autoscaling/cpu'"),
+    ({"gateway": ON | {"autoscaling": {"minReplicas": 13}}}, "exceeds maxReplicas"),
+    ({"gateway": ON, "access": {"existingSecret": "mine"}}, "set gateway.keySecret to"),
+    ({"gateway": ON, "access": {"file": '[keys]\ngateway = "sha256:0"'}}, "Rename yours"),
+    ({"gateway": ON | {"tls": {"existingSecret": "raftlock-tls"}}}, "could act as a member"),
+    ({"gateway": ON | {"tls": {"existingSecret": "a", "extraNames": ["b"]}}}, "has no effect"),
     ({"backup": {"enabled": True}}, "Set either backup.store"),
     ({"restore": {"from": "a.backup"}}, "restore.existingClaim"),
     ({"monitoring": {"enabled": True}}, "would block Prometheus"),

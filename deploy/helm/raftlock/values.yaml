@@ -72,7 +72,7 @@ spread:
   zones: preferred
   hosts: preferred
 
-# Lets evictions take one pod of each shard at a time.
+# Lets evictions take one pod of each shard, and one gateway, at a time.
 podDisruptionBudget:
   enabled: true
 
@@ -97,6 +97,34 @@ service:
   annotations: {}
   # Annotations that differ on the shards' Services. {shard} in a value stands for the shard's number.
   shardAnnotations: {}
+
+# Separate gateways, which serve HTTP on port 7420 of the Service NAME-gateway.
+gateway:
+  enabled: false
+  # Each pod has one worker, which uses at most one core.
+  resources:
+    requests: {cpu: 1, memory: 512Mi}
+    limits: {memory: 512Mi}
+  # Without a metrics server, minReplicas pods run.
+  autoscaling:
+    minReplicas: 3
+    maxReplicas: 12
+    # The average CPU use of a pod that the autoscaler aims at. The rest of the core absorbs bursts.
+    cpu: 600m
+  # As under `tls`, whose `days` and `serial` apply here too. The nodes' CA must not sign this certificate.
+  tls:
+    existingSecret: ""
+    extraNames: []
+  # With access.existingSecret: a Secret that has, under `key`, an API key with the permission `gateway`.
+  keySecret: ""
+  service:
+    type: ClusterIP
+    annotations: {}
+  # Other settings, such as [{name: RAFTLOCK_TRUSTED_PROXIES, value: 10.0.8.0/24}].
+  extraEnv: []
+  # For files that the access file names.
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # Serve etcd's API on port 2379, from shard 0.
 etcd:
@@ -183,7 +211,7 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
-# For the nodes and the jobs.
+# For all pods.
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

@@ -47,6 +47,21 @@
 {{- fail "Set access.serviceAccountTokens.issuer to the \"issuer\" that `kubectl get --raw /.well-known/openid-configuration` prints." }}
 {{- end }}
 
+{{- if include "raftlock.hasGateways" $ }}
+{{- if gt (int .gateway.autoscaling.minReplicas) (int .gateway.autoscaling.maxReplicas) }}
+{{- fail "gateway.autoscaling.minReplicas exceeds maxReplicas." }}
+{{- end }}
+{{- if and .access.existingSecret (not .gateway.keySecret) }}
+{{- fail "With access.existingSecret, set gateway.keySecret to a Secret that has, under `key`, an API key with the permission `gateway`." }}
+{{- end }}
+{{- if eq (include "raftlock.gatewayTlsSecret" $) (include "raftlock.tlsSecret" $) }}
+{{- fail "With the nodes' certificate, a gateway could act as a member. Set gateway.tls.existingSecret to one from another CA." }}
+{{- end }}
+{{- if and .gateway.tls.existingSecret .gateway.tls.extraNames }}
+{{- fail "gateway.tls.extraNames has no effect with gateway.tls.existingSecret. Put the names in your own certificate." }}
+{{- end }}
+{{- end }}
+
 {{- if and .backup.enabled (eq (empty .backup.store) (empty .backup.existingClaim)) }}
 {{- fail "Set either backup.store (s3://BUCKET/PREFIX) or backup.existingClaim." }}
 {{- end }}
@@ -181,6 +196,21 @@ context, a shard and the digest of its new pod template.
 {{- $unready = $pod }}
 {{- else if $unready }}
 {{- fail (printf "Pod %s is not ready, and this upgrade would stop %s too. Repair it first. If only this upgrade can, update that pod by hand (docs/kubernetes.md#upgrade)." $unready $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Fails unless an earlier upgrade to a chart with gateways has put this upgrade's image on every node. */}}
+{{- define "raftlock.checkNodesKnowGateways" -}}
+{{- $image := (include "raftlock.container" . | fromYaml).image }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- if include "raftlock.isOfNode" (list $ (dig "spec" "selector" "matchLabels" dict .)) }}
+{{- $isRecent := dig "metadata" "labels" "app.kubernetes.io/version" "0.0.0" . | semverCompare ">=0.3.0-0" }}
+{{- $hasImage := and (eq (first .spec.template.spec.containers).image $image) (not (hasSuffix ":0.2.0" $image)) }}
+{{- $isRolledOut := and (eq (int .status.observedGeneration) (int .metadata.generation)) (eq (int .status.updatedReplicas) (int .status.replicas)) }}
+{{- if not (and $isRecent $hasImage $isRolledOut) }}
+{{- fail (printf "Pods of %s may still run 0.2.0, which cannot load the gateways' permission. Upgrade without gateway.enabled first, wait until every pod is replaced, and then enable it." .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- end }}

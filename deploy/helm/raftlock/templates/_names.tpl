@@ -21,6 +21,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 app.kubernetes.io/component: node
 {{- end }}
 
+{{- define "raftlock.gatewayLabels" -}}
+{{ include "raftlock.releaseLabels" . }}
+app.kubernetes.io/component: gateway
+{{- end }}
+
+{{/* Not empty if there are separate gateways. `helm upgrade --reuse-values` from an older chart has no such value. */}}
+{{- define "raftlock.hasGateways" -}}
+{{ if (.Values.gateway).enabled }}true{{ end }}
+{{- end }}
+
 {{/* The metadata of an object. Takes the root context and the suffix of the object's name. */}}
 {{- define "raftlock.metadata" -}}
 {{- $root := first . -}}
@@ -41,6 +51,10 @@ labels:
 
 {{- define "raftlock.tlsSecret" -}}
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "raftlock.name" .)) }}
+{{- end }}
+
+{{- define "raftlock.gatewayTlsSecret" -}}
+{{ .Values.gateway.tls.existingSecret | default (printf "%s-gateway-tls" (include "raftlock.name" .)) }}
 {{- end }}
 
 {{- define "raftlock.audience" -}}

@@ -87,23 +87,7 @@ spec:
         {{- if $servesEtcd }}
         - {name: etcd, containerPort: 2379}
         {{- end }}
-      # /healthz needs no quorum, because a restart would not restore one. Loading a large snapshot takes minutes.
-      startupProbe:
-        httpGet: {path: /healthz, port: https, scheme: HTTPS}
-        periodSeconds: 2
-        timeoutSeconds: 2
-        failureThreshold: 450
-      livenessProbe:
-        httpGet: {path: /healthz, port: https, scheme: HTTPS}
-        periodSeconds: 10
-        timeoutSeconds: 5
-        failureThreshold: 6
-      # Three failures outlast an election, which must not empty the Service.
-      readinessProbe:
-        httpGet: {path: /readyz, port: https, scheme: HTTPS}
-        periodSeconds: 2
-        timeoutSeconds: 2
-        failureThreshold: 3
+      {{- include "raftlock.probes" . | nindent 6 }}
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
       # No subPath: the kubelet would not update the files, and the node could not reload them.
@@ -111,10 +95,7 @@ spec:
         - {name: {{ quote $volume }}, mountPath: /var/lib/raftlock}
         - {name: config, mountPath: /etc/raftlock/config, readOnly: true}
         - {name: tls, mountPath: /etc/raftlock/tls, readOnly: true}
-        - {name: access, mountPath: /etc/raftlock/access, readOnly: true}
-        {{- if include "raftlock.asksApiServer" . }}
-        - {name: api-server, mountPath: /etc/raftlock/api-server, readOnly: true}
-        {{- end }}
+        {{- include "raftlock.accessMounts" . | nindent 8 }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -137,19 +118,7 @@ spec:
         secretName: {{ include "raftlock.tlsSecret" . | quote }}
         defaultMode: 0440
         items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}, {key: ca.crt, path: ca.crt}]
-    - name: access
-      secret:
-        secretName: {{ .Values.access.existingSecret | default (printf "%s-access" $name) | quote }}
-        defaultMode: 0440
-        items: [{key: access.toml, path: access.toml}]
-    {{- if include "raftlock.asksApiServer" . }}
-    - name: api-server
-      projected:
-        defaultMode: 0440
-        sources:
-          - serviceAccountToken: {path: token}
-          - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
-    {{- end }}
+    {{- include "raftlock.accessVolumes" . | nindent 4 }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

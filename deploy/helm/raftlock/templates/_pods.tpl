@@ -47,6 +47,52 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* The probes of nodes and gateways. */}}
+{{- define "raftlock.probes" -}}
+# /healthz needs no quorum, because a restart would not restore one. Loading a large snapshot takes minutes.
+startupProbe:
+  httpGet: {path: /healthz, port: https, scheme: HTTPS}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 450
+livenessProbe:
+  httpGet: {path: /healthz, port: https, scheme: HTTPS}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+# Three failures outlast an election, which must not empty the Service.
+readinessProbe:
+  httpGet: {path: /readyz, port: https, scheme: HTTPS}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 3
+{{- end }}
+
+{{/* Mounts the volumes below. */}}
+{{- define "raftlock.accessMounts" -}}
+- {name: access, mountPath: /etc/raftlock/access, readOnly: true}
+{{- if include "raftlock.asksApiServer" . }}
+- {name: api-server, mountPath: /etc/raftlock/api-server, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{/* The access file, and the credentials with which its reader fetches the keys of service account tokens. */}}
+{{- define "raftlock.accessVolumes" -}}
+- name: access
+  secret:
+    secretName: {{ .Values.access.existingSecret | default (printf "%s-access" (include "raftlock.name" .)) | quote }}
+    defaultMode: 0440
+    items: [{key: access.toml, path: access.toml}]
+{{- if include "raftlock.asksApiServer" . }}
+- name: api-server
+  projected:
+    defaultMode: 0440
+    sources:
+      - serviceAccountToken: {path: token}
+      - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+{{- end }}
+{{- end }}
+
 {{/* The environment in which a job reaches the backups' object store. */}}
 {{- define "raftlock.backupStoreEnv" -}}
 {{- with .Values.backup.region }}

@@ -21,9 +21,17 @@
 {{- if and .Values.backup.enabled (not .Values.backup.keySecret) }}
 {{- $_ := set $generated "backup" (list "backup") }}
 {{- end }}
-{{- /* Pods of 0.2.0 refuse a file with the permission `gateway`, so no upgrade may be the first to add it. */}}
+{{- /* Pods of 0.2.0 refuse a file with the permission `gateway`, so an upgrade adds it only if it is needed, and none is left. */}}
 {{- $before := lookup "v1" "Secret" .Release.Namespace (print $name "-access") }}
 {{- $allowsGateway := or .Release.IsInstall (dig "metadata" "annotations" "raftlock/allows-gateway" "" $before) }}
+{{- if and (include "raftlock.hasGateways" .) (not .Values.gateway.keySecret) }}
+{{- if hasKey $keys "gateway" }}
+{{- fail "access.file has a key named gateway, so the chart generates none for the gateways. Rename yours, or set gateway.keySecret." }}
+{{- else if not $allowsGateway }}
+{{- include "raftlock.checkNodesKnowGateways" . }}
+{{- $allowsGateway = true }}
+{{- end }}
+{{- end }}
 {{- if and $allowsGateway (not (hasKey $keys "gateway")) }}
 {{- $_ := set $generated "gateway" (list "gateway") }}
 {{- end }}

@@ -28,10 +28,38 @@ spec:
         {{- if include "raftlock.isSharded" . }}
         - {action: replace, targetLabel: shard, sourceLabels: [__meta_kubernetes_pod_label_raftlock_shard]}
         {{- end }}
+{{- if include "raftlock.hasGateways" . }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  {{- include "raftlock.metadata" (list . "-gateway") | nindent 2 }}
+    {{- with .Values.monitoring.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "raftlock.gatewayLabels" . | nindent 6 }}
+  endpoints:
+    - port: https
+      scheme: https
+      interval: {{ .Values.monitoring.interval }}
+      tlsConfig:
+        serverName: {{ $name }}-gateway.{{ .Release.Namespace }}.svc
+        ca:
+          secret: {name: {{ include "raftlock.gatewayTlsSecret" . | quote }}, key: ca.crt}
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: "{{ .Release.Namespace }}/{{ $name }}-gateway"}
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}
 {{- with .Values.monitoring.alerts }}
 {{- if .enabled }}
 {{- $job := printf "%s/%s" $.Release.Namespace $name }}
-{{- $groups := ($.Files.Get "files/alerts.yml" | replace `job=~"raftlock|raftlock-gateway"` `job="raftlock"` | replace `job="raftlock"` (printf "job=%q" $job) | fromYaml).groups }}
+{{- $groups := ($.Files.Get "files/alerts.yml"
+  | replace `job=~"raftlock|raftlock-gateway"` (printf `job=~"%s|%s-gateway"` $job $job)
+  | replace `job="raftlock-gateway"` (printf `job="%s-gateway"` $job)
+  | replace `job="raftlock"` (printf "job=%q" $job) | fromYaml).groups }}
 {{- if not $groups }}
 {{- fail "files/alerts.yml is missing from the chart. It links to deploy/alerts.yml: use a packaged chart, or a complete clone with symbolic links." }}
 {{- end }}

@@ -44,7 +44,7 @@ spec:
         {{- end }}
     - ports: [{port: 7401}, {port: 7421}{{ if .Values.etcd.enabled }}, {port: 2379}{{ end }}]
       from:
-        # The nodes and the backup job. This also keeps the list from being empty, which would admit everybody.
+        # The nodes, gateways and jobs. This also keeps the list from being empty, which would admit everybody.
         - podSelector:
             matchLabels:
               {{- include "raftlock.releaseLabels" . | nindent 14 }}

@@ -2,6 +2,9 @@
 {{- if or .Values.backup.enabled .Values.restore.from }}
 {{- $_ := set $accounts "-backup" .Values.backup.serviceAccountAnnotations }}
 {{- end }}
+{{- if include "raftlock.hasGateways" . }}
+{{- $_ := set $accounts "-gateway" dict }}
+{{- end }}
 {{- range $suffix, $annotations := $accounts }}
 ---
 apiVersion: v1
