@@ -11,6 +11,9 @@
 # Clients are redirected to the leader's advertised address, which is recorded when the cluster is bootstrapped. The
 # simplest way to change it is to start over: `docker compose down --volumes` deletes the cluster and its data.
 #
+# To add a separate gateway on http://127.0.0.1:7420, pass the profile to `up` and to `down`:
+#   docker compose --profile gateway up --detach
+#
 # This cluster survives the loss of a container, but not of the machine. For production, see docs/operations.md.
 name: raftlock
 
@@ -74,6 +77,15 @@ services:
       RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7433"
     ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421", "127.0.0.1:7433:7433"]
     volumes: ["data3:/var/lib/raftlock"]
+  gateway:
+    <<: *node
+    profiles: [gateway]
+    command: [gateway, "--endpoints=n1:7401,n2:7402,n3:7403", "--http=0.0.0.0:7420"]
+    environment: *cluster
+    # The image's check is a node's.
+    healthcheck: {disable: true}
+    ports: ["127.0.0.1:7420:7420"]
+    tmpfs: [/var/lib/raftlock]
 
 volumes:
   data1:

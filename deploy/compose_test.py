@@ -25,6 +25,8 @@ PODMAN_COMPOSE = "podman-compose==1.6.0"
 CLIENT_PORTS = ("7401", "7402", "7403")
 HTTP_PORTS = ("7421", "7422", "7423")
 ETCD_PORTS = ("7431", "7432", "7433")
+GATEWAY_PORT = 7420
+WITH_GATEWAY = ("--profile", "gateway")
 UP_TIMEOUT_S = 120
 VARIABLE = "RAFTLOCK_ADVERTISE"
 
@@ -37,7 +39,8 @@ class Project:
         self._tag = tag
         self._file = folder / "compose.yaml"
         self._name = f"raftlock-compose-{os.getpid()}"
-        ports = free_ports(9)
+        gateway_port, *ports = free_ports(10)
+        self.gateway_url = f"http://127.0.0.1:{gateway_port}"
         self.client_ports, self.etcd_ports, self.http_ports = ports[:3], ports[3:6], ports[6:]
         text = (ROOT / "compose.yaml").read_text().replace("image: raftlock\n", f"image: {tag}\n")
         for said, port in zip(CLIENT_PORTS + ETCD_PORTS, ports[:6], strict=True):
@@ -46,6 +49,7 @@ class Project:
             text = text.replace(
                 f'"127.0.0.1:{said}:{HTTP_PORT}"', f'"127.0.0.1:{port}:{HTTP_PORT}"'
             )
+        text = text.replace(f"127.0.0.1:{GATEWAY_PORT}:", f"127.0.0.1:{gateway_port}:")
         self._file.write_text(text)
 
     def call(
@@ -67,9 +71,9 @@ class Project:
             raise EngineError(f"compose {' '.join(words)}: {(done.stderr or done.stdout)[-2000:]}")
         return done
 
-    def up(self, advertise: str | None = None) -> None:
+    def up(self, *options: str, advertise: str | None = None) -> None:
         """Bring the services up, and wait until each node serves."""
-        self.call("up", "--detach", "--no-build", variables={VARIABLE: advertise} if advertise else {})  # fmt: skip
+        self.call(*options, "up", "--detach", "--no-build", variables={VARIABLE: advertise} if advertise else {})  # fmt: skip
         for node_id in NODES:
             wait_for(lambda n=node_id: is_ready(self.url(n)), f"node {node_id} is ready")  # type: ignore[misc]
 
@@ -123,7 +127,15 @@ def run(project: Project, engine: Engine) -> None:
     )
 
     began = time.monotonic()
-    project.call("down")
+    expect(not is_ready(project.gateway_url), "the gateway runs without its profile")
+    # The hard case: from its container, the gateway reaches no node at the advertised address.
+    project.up(*WITH_GATEWAY, advertise="127.0.0.1")
+    wait_for(lambda: is_ready(project.gateway_url), "the gateway is ready")
+    tokens["compose:gateway"] = acquire(project.gateway_url, "compose:gateway")
+    say(f"ok    {time.monotonic() - began:5.1f} s  up with the profile: a lock through the gateway")
+
+    began = time.monotonic()
+    project.call(*WITH_GATEWAY, "down")
     project.up()
     for name, token in tokens.items():
         code, answer = ask_http(f"{project.url(1)}/api/v1/locks/check", {"resourceId": name, "lockToken": token})  # fmt: skip
@@ -186,7 +198,7 @@ def main() -> None:
             code = 1
         finally:
             try:
-                project.call("down", "--volumes")
+                project.call(*WITH_GATEWAY, "down", "--volumes")
             except EngineError as error:
                 say(f"could not be removed: {error}")
     sys.exit(code)

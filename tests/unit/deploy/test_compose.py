@@ -30,12 +30,12 @@ def test_one_service_builds_the_image_and_none_pulls_it() -> None:
     assert (builders, sources) == (["n1"], {("raftlock", "never")})
 
 
-def test_the_nodes_are_insecure_explicitly_and_published_on_loopback() -> None:
+def test_the_services_are_insecure_explicitly_and_published_on_loopback() -> None:
     """The image listens on all interfaces, so they would not start otherwise."""
-    nodes = [service for service in SERVICES.values() if "ports" in service]
+    served = [service for service in SERVICES.values() if "ports" in service]
 
-    assert [node["environment"]["RAFTLOCK_INSECURE"] for node in nodes] == ["true"] * 3
-    assert {port.split(":")[0] for node in nodes for port in node["ports"]} == {"127.0.0.1"}
+    assert [one["environment"]["RAFTLOCK_INSECURE"] for one in served] == ["true"] * 4
+    assert {port.split(":")[0] for one in served for port in one["ports"]} == {"127.0.0.1"}
 
 
 def test_each_etcd_port_is_published_under_its_advertised_number() -> None:
