@@ -145,6 +145,19 @@ def test_a_request_that_a_killed_gateway_had_is_not_repeated(tier):
     assert (status, body["outcome"]) == (502, "unknown")
 
 
+def test_a_killed_gateway_closes_a_connection_that_was_kept_alive(tier):
+    headers, verified = tier.bearer("bob"), growth(tier, "raftlock_jwts_accepted_total", "verified")
+    with closing(tier.proxy.http()) as http:
+        assert http.post("acquire", headers, resourceId="kept alive", **TERMS)[0] == 200
+        http.send("acquire", headers, resourceId="kept alive", **WAITS)
+        wait_until(lambda: tier.admin.describe("kept alive").waiters)
+        number = GATEWAYS[verified().index(1)]
+        tier.gateways[number].kill()
+        with pytest.raises(ConnectionError):
+            http.receive()
+    restart(tier, number)
+
+
 def take_turns(tier, name, stop):
     """Take and release a lock until stopped, and return how often."""
     headers, count = tier.bearer(name), 0
