@@ -140,6 +140,7 @@ def running_tiers(settings: Mapping[str, str] | None = None) -> Iterator[Tiers]:
         tls = ssl.create_default_context(cafile=folder / "gateway-ca.pem")
         for one in gateway_ports:
             asyncio.run(until_ready(partial(_serves, one, tls), "a gateway"))
+        asyncio.run(until_ready(partial(_preferred_nodes_lead, shards), "a preferred leader"))
         (folder / "haproxy.cfg").write_text(balancer_config(port, gateway_ports))
         balancer = start("balancer", [[haproxy, "-db", "-f", str(folder / "haproxy.cfg")]])
         asyncio.run(until_ready(partial(_serves, port, tls), "HAProxy"))
@@ -191,6 +192,12 @@ async def _bootstrap(nodes: list[Node], folder: Path) -> None:
         await asyncio.to_thread(bootstrap, {node.id: node.peer for node in nodes}, tls=tls)
     except BootstrapError as error:
         raise Refused(str(error)) from error
+
+
+async def _preferred_nodes_lead(shards: list[Servers]) -> None:
+    """Raise Refused while a shard has yet to hand over, which would be an election during the run."""
+    if any(_leader_of(shard) != number for number, shard in enumerate(shards)):
+        raise Refused("another node leads")
 
 
 async def _serves(port: int, tls: ssl.SSLContext) -> None:
