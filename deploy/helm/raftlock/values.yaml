@@ -101,10 +101,10 @@ service:
 # Separate gateways, which serve HTTP on port 7420 of the Service NAME-gateway.
 gateway:
   enabled: false
-  # Each pod has one worker, which uses at most one core.
+  # Each pod has one worker, which uses at most one core. Its 4,096 connections can take 0.4 GiB.
   resources:
-    requests: {cpu: 1, memory: 512Mi}
-    limits: {memory: 512Mi}
+    requests: {cpu: 1, memory: 1Gi}
+    limits: {memory: 1Gi}
   # Without a metrics server, minReplicas pods run.
   autoscaling:
     minReplicas: 3
