@@ -285,6 +285,6 @@ HTTP_HEADER_SIZE_MAX = AUTH_SIZE_MAX + 256
 HTTP_HEADER_TIMEOUT_S = 10
 """From a request's first byte to its last header, and as long again for its body."""
 HTTP_IDLE_TIMEOUT_S = 60
-"""A persistent connection without a request is closed after this time."""
+"""A persistent connection without a request is closed after this time, unless it is a trusted proxy's."""
 HTTP_WAIT_S_MAX = 3_600
 HTTP_IDEMPOTENCY_KEY_SIZE_MAX = 256

@@ -22,6 +22,8 @@ class ApiConnection(Connection):
         self.serve = serve  # type: ignore[assignment, method-assign]
         self.proxies = proxies
         self.backend = backend
+        # Closing a proxy's pooled connection could cut off a request that it has just sent, and must not repeat.
+        self.may_idle = guard.address.rpartition(":")[0] in proxies
 
 
 def forwarded_address(request: Request) -> str:

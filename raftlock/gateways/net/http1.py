@@ -167,6 +167,9 @@ class Request(Message, kw_only=True):
 class Connection(Guarded):
     """Passes each request to `serve`, once the one before it is answered and the client has caught up in reading."""
 
+    may_idle = False
+    """Whether it stays open between requests until it is evicted or its host falls silent."""
+
     def __init__(self, guard: Guard) -> None:
         super().__init__(guard)
         self._parser: Parser[Request] = Parser(partial(Request, connection=self))
@@ -278,7 +281,10 @@ class Connection(Guarded):
         if request.keep_alive and not self.transport.is_closing():
             # A refusal can precede the end of its request's body, which is then skipped.
             timeout_s = HTTP_IDLE_TIMEOUT_S if request.is_complete else HTTP_HEADER_TIMEOUT_S
-            guard.set_deadline(timeout_s, self.transport.abort)
+            if request.is_complete and self.may_idle:
+                guard.on_deadline = None
+            else:
+                guard.set_deadline(timeout_s, self.transport.abort)
             self.advance_soon()
             return
         more_may_come = self._discards or self._parser.reading or self.input_size()

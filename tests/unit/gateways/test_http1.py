@@ -11,9 +11,11 @@ from types import SimpleNamespace
 import pytest
 import uvloop
 
+from raftlock.gateways.http.callers import ApiConnection
 from raftlock.gateways.net import http1
 from raftlock.gateways.net.guard import Guards
 from raftlock.gateways.net.http1 import BadBody, BodyTooLarge, Connection, Response, header_lines
+from raftlock.transport.hosts import Networks
 from raftlock_wire.limits import HTTP_HEADER_SIZE_MAX, HTTP_HEADER_TIMEOUT_S, HTTP_IDLE_TIMEOUT_S
 from tests.unit.replica.simulated import run
 
@@ -260,6 +262,29 @@ def test_timeouts(steps, closed_after_s, slow):
 
     assert (client.closed_after_s, port.refused["slow"]) == (closed_after_s, slow)
     assert len(port.guards) == 0
+
+
+@pytest.mark.parametrize(
+    ("proxies", "closed_after_s"),
+    [("", HTTP_IDLE_TIMEOUT_S), ("0.0.0.0/0", 7_200 + HTTP_HEADER_TIMEOUT_S)],
+)
+def test_a_trusted_proxy_may_be_idle_but_not_slow(proxies, closed_after_s):
+    async def main():
+        port = Port()
+        port.guards.make_protocol = lambda guard: ApiConnection(
+            guard,
+            serve=lambda request: request.respond(Response(200, b"")),
+            proxies=Networks.parse(proxies),
+            backend=None,
+        )
+        client = port.connect(head())
+        await asyncio.sleep(7_200)
+        client.send(b"GET /")
+        await asyncio.sleep(7_200)
+
+        assert client.closed_after_s == closed_after_s
+
+    run(main)
 
 
 def test_a_client_that_does_not_read_is_held_back_until_it_does():
