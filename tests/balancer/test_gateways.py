@@ -158,6 +158,30 @@ def test_a_killed_gateway_closes_a_connection_that_was_kept_alive(tier):
     restart(tier, number)
 
 
+def test_new_requests_avoid_a_killed_gateway_although_the_other_is_busier(tier, signer):
+    with (
+        tier.new_proxy(signer, tier.ports[:2] + free_ports(1)) as proxy,
+        tier.admin.lock("crowded"),
+        ExitStack() as callers,
+    ):
+        wait_until(lambda: not proxy.lists("gateway3"))
+        waiting, later = (
+            [callers.enter_context(closing(proxy.http())) for _ in range(20)] for _ in range(2)
+        )
+        for n, http in enumerate(waiting):
+            http.send("acquire", tier.bearer(f"user{n}"), resourceId="crowded", **WAITS)
+        wait_until(lambda: tier.admin.describe("crowded").waiters == len(waiting))
+        tier.gateways[1].kill()
+        wait_until(lambda: not tier.is_ready(1))
+        statuses = {
+            http.post("acquire", tier.bearer(f"user{n}"), resourceId=f"later/{n}", **TERMS)[0]
+            for n, http in enumerate(later)
+        }
+    restart(tier, 1)
+
+    assert statuses == {200}
+
+
 def take_turns(tier, name, stop):
     """Take and release a lock until stopped, and return how often."""
     headers, count = tier.bearer(name), 0

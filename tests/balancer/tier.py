@@ -36,7 +36,7 @@ class Tier(contextlib.ExitStack):
     """Ends its processes on exit."""
 
     def start(self, folder, signer):
-        self._folder, self._tokens, self._ports = folder, issuer.Signer(), free_ports(3)
+        self._folder, self._tokens, self.ports = folder, issuer.Signer(), free_ports(3)
         node = f"{HOST}:{adjacent_free_ports(21)}"
         words = ["init", "--nodes", node, "--gateways", HOST, "--out", str(folder)]
         assert CliRunner().invoke(main, words).exit_code == 0
@@ -47,7 +47,7 @@ class Tier(contextlib.ExitStack):
         self._run("raftlock", "server", "--config", folder / "node1/raftlock.toml")
         self.gateways = {number: self.run_gateway(number) for number in GATEWAYS}
         wait_until(lambda: all(map(self.is_ready, GATEWAYS)))
-        self.proxy = self.enter_context(self.new_proxy(signer, self._ports))
+        self.proxy = self.enter_context(self.new_proxy(signer, self.ports))
         key = (folder / "admin/admin.apikey").read_text().strip()
         admin = Client([node], tls=str(folder / "admin/ca.pem"), access_key=key)
         self.admin = self.enter_context(admin)
@@ -69,12 +69,12 @@ class Tier(contextlib.ExitStack):
         return process
 
     def run_gateway(self, number):
-        flags = ("--http", f"{HOST}:{self._ports[number - 1]}", "--trusted-proxies", HOST)
+        flags = ("--http", f"{HOST}:{self.ports[number - 1]}", "--trusted-proxies", HOST)
         return self._run("sh", self._folder / "gateway/start.sh", *flags)
 
     def _direct(self, number):
         tls = calling(str(self._folder / "admin/client-ca.pem"))
-        return Http(f"https://{HOST}:{self._ports[number - 1]}", tls=tls)
+        return Http(f"https://{HOST}:{self.ports[number - 1]}", tls=tls)
 
     def is_ready(self, number):
         with contextlib.suppress(OSError):
