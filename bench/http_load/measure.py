@@ -113,7 +113,9 @@ async def _drive(
         meter.sample(scrape=True)
         began_s, began_unix_s = time.monotonic(), time.time()
         callers = Callers(load, pool, tokens, began_s)
-        watching = asyncio.to_thread(_watch, load, tiers, meter, began_s, stopped)
+        # A server dies with the thread that started it, so restarts happen on this one.
+        soon = asyncio.get_running_loop().call_soon_threadsafe
+        watching = asyncio.to_thread(_watch, load, tiers, meter, began_s, stopped, soon)
         _, used = await asyncio.gather(callers.run(), watching)
     finally:
         stopped.set()
@@ -122,7 +124,12 @@ async def _drive(
 
 
 def _watch(
-    load: Load, tiers: Tiers, meter: Meter, began_s: float, stopped: threading.Event
+    load: Load,
+    tiers: Tiers,
+    meter: Meter,
+    began_s: float,
+    stopped: threading.Event,
+    soon: Callable[[Callable[[], None]], object],
 ) -> list[Used]:
     """Sample the end of each second, and then kill or restart what is due."""
     phases, used, restarts = load.phases(), [], dict[int, Callable[[], None]]()
@@ -133,7 +140,7 @@ def _watch(
         if second in load.kills:
             restarts[second + DOWN_S] = tiers.kill(load.kills[second])
         if second in restarts:
-            restarts[second]()
+            soon(restarts[second])
     return used
 
 
