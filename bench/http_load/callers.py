@@ -58,17 +58,17 @@ class Hold:
         return min(self.deadline_s, self.released_s)
 
 
+def _by_second() -> defaultdict[int, array[float]]:
+    return defaultdict(lambda: array("d"))
+
+
 @dataclass(slots=True)
 class Seen:
     """What the callers saw. The arrays are by the second in which a request was due."""
 
     holds: list[Hold] = field(default_factory=list)
-    latencies: defaultdict[int, array[float]] = field(
-        default_factory=lambda: defaultdict(partial(array, "d"))
-    )
-    lateness: defaultdict[int, array[float]] = field(
-        default_factory=lambda: defaultdict(partial(array, "d"))
-    )
+    latencies: defaultdict[int, array[float]] = field(default_factory=_by_second)
+    lateness: defaultdict[int, array[float]] = field(default_factory=_by_second)
     requests: Counter[tuple[int, str]] = field(default_factory=Counter)
     """By second and kind. `renewed lease` counts the locks of `renew-many`."""
     errors: Counter[tuple[int, str, str]] = field(default_factory=Counter)

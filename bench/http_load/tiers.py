@@ -9,7 +9,7 @@ import ssl
 import sys
 import tempfile
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -134,17 +134,26 @@ def running_tiers(settings: Mapping[str, str] | None = None) -> Iterator[Tiers]:
             for number, nodes in enumerate(layout.shards)
         ]
         for nodes in layout.shards:
-            asyncio.run(until_ready(partial(_bootstrap, nodes, folder), "a shard"))
+            _wait_for("a shard", partial(_bootstrap, nodes, folder), folder)
         flags = [_gateway_flags(layout, one) for one in gateway_ports]
         gateways = start("gateways", [[*raftlock, *one] for one in flags])
         tls = ssl.create_default_context(cafile=folder / "gateway-ca.pem")
         for one in gateway_ports:
-            asyncio.run(until_ready(partial(_serves, one, tls), "a gateway"))
-        asyncio.run(until_ready(partial(_preferred_nodes_lead, shards), "a preferred leader"))
+            _wait_for("a gateway", partial(_serves, one, tls), folder)
+        _wait_for("a preferred leader", partial(_preferred_nodes_lead, shards), folder)
         (folder / "haproxy.cfg").write_text(balancer_config(port, gateway_ports))
         balancer = start("balancer", [[haproxy, "-db", "-f", str(folder / "haproxy.cfg")]])
-        asyncio.run(until_ready(partial(_serves, port, tls), "HAProxy"))
+        _wait_for("HAProxy", partial(_serves, port, tls), folder)
         yield Tiers(port, tls, gateway_ports, layout, balancer, gateways, shards)
+
+
+def _wait_for(what: str, probe: Callable[[], Awaitable[None]], folder: Path) -> None:
+    """Raise BenchError with the end of each log, which is about to be deleted."""
+    try:
+        asyncio.run(until_ready(probe, what))
+    except RuntimeError as error:
+        ends = [log.read_text()[-300:] for log in sorted(folder.glob("*/*.log"))]
+        raise BenchError("\n".join([str(error), *ends])) from error
 
 
 def balancer_config(port: int, gateway_ports: list[int]) -> str:

@@ -150,7 +150,7 @@ class Verifier:
             return _UNSIGNED
         if algorithm not in ALGORITHMS:
             return _ALGORITHM
-        ring = self.rings.get(claims.get("iss"))
+        ring = self.rings.get(claims.get("iss", ""))
         if ring is None:
             return _ISSUER
         keys = ring.keys_for(key_id)
