@@ -55,8 +55,9 @@ def signed(callers: int) -> list[bytes]:
     file = _folder() / f"tokens-{_key().public_key().public_numbers().n % 2**64:x}"
     tokens = file.read_bytes().split() if file.exists() else []
     if len(tokens) < callers:
+        key = jwt.Key.load(_key(), "RS256")
         for caller in range(len(tokens), callers):
             claims = _CLAIMS | {"sub": client_id(caller)}
-            tokens.append(jwt.encode(claims, _key(), "RS256", {"kid": KEY_ID}).encode())
+            tokens.append(jwt.encode(claims, key, "RS256", {"kid": KEY_ID}).encode())
         _save(file, b"\n".join(tokens))
     return tokens[:callers]
