@@ -108,7 +108,7 @@ async def _drive(
 ) -> tuple[Seen, list[Used], float]:
     pool, stopped = Pool(HOST, tiers.port, tiers.tls), threading.Event()
     try:
-        await pool.open()
+        await pool.open(load.rate)
         meter = Meter(tiers, pool)
         meter.sample(scrape=True)
         began_s, began_unix_s = time.monotonic(), time.time()

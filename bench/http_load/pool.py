@@ -1,6 +1,7 @@
 """A pool of HTTPS connections that sends prepared bytes, and repeats nothing."""
 
 import asyncio
+import math
 import ssl
 import time
 from collections import deque
@@ -11,7 +12,7 @@ import httptools
 
 from bench.report.results import BenchError
 
-CONNECTIONS = 256
+CONNECTIONS_MAX = 256
 """A request that finds them all busy waits, which counts as the generator's lateness."""
 CLOSED, NO_RESPONSE = "connection closed", "no response"
 """In place of a status: the balancer closed the connection, or the run ended first."""
@@ -80,9 +81,12 @@ class Pool:
         self.unanswered = 0
         self.handshakes = 0
 
-    async def open(self) -> None:
-        """Open the connections, or raise BenchError."""
-        for _ in range(CONNECTIONS):
+    async def open(self, rate: float = CONNECTIONS_MAX) -> None:
+        """Open connections for a second of this rate, or raise BenchError.
+
+        With more, a request could meet HAProxy's timeout for a connection's first request.
+        """
+        for _ in range(min(CONNECTIONS_MAX, math.ceil(rate))):
             await self._connect()
 
     async def _connect(self) -> None:
