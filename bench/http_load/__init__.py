@@ -4,7 +4,7 @@
     from bench.http_load.schedule import Load
     from bench.http_load.tiers import running_tiers
 
-    measured = run(Load(rate=500, seconds=20, ttl_s=5, hold_s=5, bursts=0))
+    measured = run(Load(rate=200, seconds=20, ttl_s=5, hold_s=5, bursts=0))
     measured.phases["steady"].cpu_us["gateways"]
 
     with running_tiers() as tiers:

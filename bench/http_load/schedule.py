@@ -33,7 +33,7 @@ _NAME_STEP, _NAMES = 387_420_489, 10**9
 class Load:
     """What to run. A warm-up of `hold_s` fills the lock table before the measured `seconds`."""
 
-    rate: float = 333.0
+    rate: float = 200.0
     """Acquires, releases and reads per second. Renewals come on top."""
     seconds: int = 600
     ttl_s: float = 30.0
