@@ -15,7 +15,7 @@ from typing import Any
 COMMANDS = (
     *("throughput", "against", "calls", "compare", "interfaces", "etcd", "primitives"),
     *("turnover", "expiry", "scale", "soak", "failover", "clients", "shards", "regions"),
-    *("http-load", "overload", "secured", "backup", "audit-bytes", "capacity", "share", "plot"),
+    *("http-load", "overload", "secured", "backup", "audit-bytes", "capacity", "accuracy", "plot"),
     "page",
 )
 

@@ -1,15 +1,20 @@
 """Audit log bytes per operation, on a node and in Parquet: the input of `raftlock audit estimate`.
 
 Generated requests pass through the real lock table, recorder and Parquet encoder, in log entries of
-1, 10 and 100 operations, since entries grow with the load. Nothing is timed.
+1, 10 and 100 operations, since entries grow with the load. They come from 400 native clients, or from
+two million HTTP callers, each with its own principal and address. Nothing is timed.
 """
 
 import argparse
+import json
 import random
 import tempfile
 from dataclasses import asdict
+from itertools import product
 from pathlib import Path
 
+from bench.http_load.schedule import FULL_CALLERS
+from bench.http_load.tokens import PRINCIPAL_PREFIX, client_id
 from bench.report.options import count
 from bench.report.results import write
 from bench.report.table import table
@@ -34,13 +39,15 @@ START_US = 1_795_600_800_000_000
 """The beginning of an hour."""
 RATE = 20_000
 HOT_LOCKS = 50
+HTTP_HELD = 10_000
 METADATA = {"region": "us-east-1", "job": "settle"}
 
 
 class Mix:
     """Clients that acquire and release: 94% on unique names, the rest on 50 hot locks."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, via_http: bool) -> None:
+        self._via_http = via_http
         self.rng = random.Random(seed)
         self.table = LockTable()
         # As in a cluster whose nodes are all up to date.
@@ -61,34 +68,44 @@ class Mix:
     def _address(session: int) -> str:
         return f"10.{session % 7}.{session % 31}.{session % 199}:{30_000 + session * 7 % 20_000}"
 
+    def _sender(self, session: int, owner: str) -> tuple[str, str]:
+        """Return a request's principal and address. Behind a balancer, an address has no port."""
+        if not self._via_http:
+            return "", self._address(session)
+        return PRINCIPAL_PREFIX + owner, "10.{}.{}.{}".format(*bytes.fromhex(owner[-6:]))
+
     def next_request(self) -> Group:
         """Return the next group: a client's request, or an expiry by the leader."""
         self.operations += 1
         rng = self.rng
-        if self._held and (len(self._held) > 500 or rng.random() < 0.5):
+        # With holds of 30 s, a caller's release is too far from its acquire to compress against it.
+        spare = len(self._held) - HTTP_HELD * self._via_http
+        if spare > 0 and (spare > 500 or rng.random() < 0.5):
             place = rng.randrange(len(self._held))
             resource, token = self._held[place]
             self._held[place] = self._held[-1]
             self._held.pop()
             grant = self.table.lookup(resource)
-            session = grant.session if grant is not None else 1
+            session, owner = (grant.session, grant.owner) if grant else (1, client_id(0))
             if rng.random() < 0.01 and grant is not None:
                 # The client has died, so the lease expires.
                 self.operations -= 1
                 return ("", "", ExpireLock(0, resource, token, grant.rev))
-            return ("", self._address(session), Release(rng.randrange(1 << 20), resource, token))
+            return (*self._sender(session, owner), Release(rng.randrange(1 << 20), resource, token))
         session = rng.randrange(1, SESSIONS + 1)
         self._n[session] = n = self._n.get(session, 0) + 1
         hot = rng.random() < 0.06
         resource = f"job:{rng.randrange(HOT_LOCKS)}" if hot else f"order:{rng.randrange(10**9):09d}"
         owner = f"checkout-{session % 40:02d}-7f9c{session:04x}@10.{session % 7}.0.{session % 199}"
+        if self._via_http:
+            owner = client_id(rng.randrange(FULL_CALLERS))
         wait_ms = 5_000 if hot and rng.random() < 0.5 else 0
         metadata = METADATA if rng.random() < 0.2 else None
         request_id = rng.randrange(1 << 20)
         request = Acquire(
             request_id, session, n % 64, n, resource, owner, 30_000, wait_ms, metadata
         )
-        return ("", self._address(session), request)
+        return (*self._sender(session, owner), request)
 
     def take(self, applied: Applied) -> list[Group]:
         """Record the grants, and return the renewals that accept offers."""
@@ -101,9 +118,8 @@ class Mix:
         return renewals
 
 
-def segment_of(folder: Path, *, batch: int, operations: int, seed: int) -> tuple[str, bytes]:
+def segment_of(folder: Path, mix: Mix, *, batch: int, operations: int) -> tuple[str, bytes]:
     """Write one audit segment, and return its name and content."""
-    mix = Mix(seed)
     (folder / "audit").mkdir(parents=True)
     log = AuditLog(OsDisk(folder / "audit"), cluster_id="0" * 64, keep=None)
     log.recover(snapshot_index=0, state=None)
@@ -125,11 +141,16 @@ def segment_of(folder: Path, *, batch: int, operations: int, seed: int) -> tuple
     return name, (folder / "audit" / name).read_bytes()
 
 
-def measure(folder: Path, *, batch: int, operations: int, seed: int) -> Measured:
-    name, data = segment_of(folder, batch=batch, operations=operations, seed=seed)
+def measure(
+    folder: Path, *, batch: int, operations: int, seed: int, via_http: bool = False
+) -> Measured:
+    name, data = segment_of(
+        folder, Mix(seed, via_http=via_http), batch=batch, operations=operations
+    )
     header, parquet = encode_segment(data, file=name)
     return Measured(
         batch=batch,
+        via_http=via_http,
         node_bytes=round(len(data) / operations, 1),
         parquet_bytes=round(len(parquet) / operations, 1),
         raw_bytes=round(header.size / operations, 1),
@@ -145,15 +166,21 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     found = []
-    for batch in BATCHES:
+    size = {"operations": options.operations, "seed": options.seed}
+    for via_http, batch in product((False, True), BATCHES):
         with tempfile.TemporaryDirectory() as folder:
-            found.append(
-                measure(Path(folder), batch=batch, operations=options.operations, seed=options.seed)
-            )
-    rows = [(m.batch, m.raw_bytes, m.node_bytes, m.parquet_bytes) for m in found]
-    print(table(("operations/entry", "raw B/op", "on a node", "in Parquet"), rows))
+            found.append(measure(Path(folder), batch=batch, via_http=via_http, **size))
+    rows = [
+        (m.batch, "HTTP" if m.via_http else "native", m.raw_bytes, m.node_bytes, m.parquet_bytes)
+        for m in found
+    ]
+    print(table(("operations/entry", "via", "raw B/op", "on a node", "in Parquet"), rows))
     write(options, [asdict(one) for one in found])
     if options.write:
         head = f"# Bytes per operation, generated by: python -m bench audit-bytes --write --operations {options.operations} --seed {options.seed}\n"
-        AUDIT_SIZES.write_text(head + "".join(one.as_toml() for one in found))
+        tables = (
+            "".join(f"{name} = {json.dumps(value)}\n" for name, value in asdict(one).items())
+            for one in found
+        )
+        AUDIT_SIZES.write_text("\n[[batch]]\n".join([head, *tables]))
     return 0

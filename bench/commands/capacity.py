@@ -1,10 +1,9 @@
-"""Calibrates `raftlock plan`, and checks it against three loads that it was not calibrated on.
+"""Measures the constants of `raftlock plan`, on the servers of `http-load` with one gateway.
 
-Two clusters are loaded in turn, so that changes in the machine's speed hit both. The first has a
-small table, and repeats the trials of `raftlock plan --calibrate` throughout. The second has a table
-that grows in four stages. One stage measures what a large table costs, and the others are the checks.
-Each check is planned from its rate, locks and clients alone, with the trials of the same minutes.
-The target is an error of at most 25%. The constants that are written come from all trials.
+The tier that is measured has a core to itself, and everything else shares the others. Short trials
+take turns, and each is scaled by the yardstick on that core. The constants are for the lower quartile
+of all yardsticks, which is this machine while its host is quiet. One trial runs unpinned, and tells
+`accuracy` what sharing the cores adds. It takes about four minutes.
 
 Failover times, and the memory of sessions, connections and leases, come from the stored results of
 `failover`, `clients` and `scale`.
@@ -12,265 +11,225 @@ Failover times, and the memory of sessions, connections and leases, come from th
 
 import argparse
 import asyncio
+import contextlib
 import json
-import math
+import os
 import time
 from collections import defaultdict
-from dataclasses import asdict, astuple, fields, replace
+from dataclasses import dataclass, fields, is_dataclass, replace
 from pathlib import Path
-from statistics import fmean, linear_regression
-from typing import Any, NamedTuple
+from statistics import fmean, quantiles
+from typing import Any
 
 import uvloop
 
-from bench.harness.cluster import LocalCluster, local_cluster
-from bench.harness.timeouts import within
-from bench.report.machine import machine, machine_line
-from bench.report.options import add_seconds, positive
+from bench.harness.process import CpuMeter, children, rss
+from bench.http_load.pool import CONNECTIONS_MAX
+from bench.http_load.tiers import Tiers, running_tiers
+from bench.http_load.tokens import signed
+from bench.planner.http_probe import CALLERS, CLUMP, HttpProbe, HttpTrial
+from bench.report.machine import machine, yardstick_ms
+from bench.report.options import add_seconds, count
 from bench.report.results import BenchError, write
-from bench.report.table import table
-from raftlock.loadgen.calibration import LOCKS, TRIALS, Probe, Trial, find_target, probing
-from raftlock.loadgen.connection import SESSION_TTL_MS
+from raftlock.loadgen import calibration
+from raftlock.loadgen.calibration import TRIALS, Trial
+from raftlock.loadgen.meters import read_metrics, sample_between
 from raftlock.loadgen.paced import LoadFailed
-from raftlock.planning.audit import batch_at
-from raftlock.planning.constants import Constants, Memory, Work
-from raftlock.planning.files import CONSTANTS, constants_toml, read_audit_sizes, read_constants
-from raftlock.planning.fit import Sample, best_slowdown, fit
-from raftlock.planning.usage import ShardLoad, usage
+from raftlock.planning.constants import Constants, HttpWork, Memory
+from raftlock.planning.files import CONSTANTS, constants_toml, read_constants
+from raftlock.planning.fit import Sample, best_slowdown, fit, least_squares
+from raftlock.transport.tls import calling
 
 RESULTS = Path(__file__).parents[1] / "results"
-TARGET = 0.25
-FILL_RATE = 200_000
 PATIENT = {"RAFTLOCK_ELECTION_MIN_MS": "2000", "RAFTLOCK_ELECTION_MAX_MS": "3000"}
-"""Six nodes compete for the cores, and an election would spoil the run. Heartbeats are as usual."""
-FILL_S_MAX = 180.0
-FIGURES = {
-    "leader_cpu_us": "Leader's CPU µs per operation",
-    "follower_cpu_us": "Follower's CPU µs per operation",
-    "memory_mb": "Leader's memory, MB",
-    "client_bytes": "Client bytes per operation",
-    "peer_bytes": "Bytes per operation and follower",
-    "wal_bytes": "WAL bytes per operation",
-    "audit_bytes": "Audit bytes per operation",
-}
+"""An election would spoil the run. Heartbeats are as usual."""
+PACED = HttpTrial(1_000)
+# Only in clumps do requests outweigh the log entries that they cause.
+ON_NODES = (*TRIALS, PACED, HttpTrial(2_000, CLUMP), HttpTrial(2_000, CLUMP, leases=2))
+IN_FRONT = (HttpTrial(0), PACED, HttpTrial(500, leases=10))
+ROLES: dict[str, tuple[Trial | HttpTrial, ...]] = {
+    "leader": ON_NODES,
+    "followers": ON_NODES,
+    "gateway": (*IN_FRONT, *(HttpTrial(1_000, leases=n) for n in (1, 2)), HttpTrial(1_000, new_tokens=True)),
+    "balancer": (*IN_FRONT, HttpTrial(0, handshakes=True)),
+    "nothing": (PACED, PACED),
+}  # fmt: skip
+"""The trials by what is pinned."""
+LARGE = {"leader of a large table": tuple(one for one in TRIALS if one.rate >= 10_000) * 2}
 
 
-class Stage(NamedTuple):
-    """A size of the second cluster's table, and the loads that it gets."""
+@dataclass(frozen=True)
+class Slice:
+    """One trial, per second."""
 
-    locks: int
-    trials: tuple[Trial, ...]
+    yardstick_ms: float
+    shard: Sample
+    work: HttpWork
+    gateway_cpu_us: float
+    balancer_cpu_us: float
+
+    def at(self, yardstick_ms: float) -> Slice:
+        """Return it with the CPU times of a core that has this yardstick."""
+        by, shard = yardstick_ms / self.yardstick_ms, self.shard
+        shard = replace(shard, leader_cpu_us=shard.leader_cpu_us * by, follower_cpu_us=shard.follower_cpu_us * by)  # fmt: skip
+        return Slice(yardstick_ms, shard, self.work, self.gateway_cpu_us * by, self.balancer_cpu_us * by)  # fmt: skip
 
 
-LARGE_TABLE = Stage(500_000, tuple(one for one in TRIALS if one.kind == "operations"))
-CHECKS = (
-    Stage(50_000, (Trial("operations", 1_500, 30),) * len(TRIALS)),
-    Stage(200_000, (Trial("operations", 5_000, 1_000),) * len(TRIALS)),
-    Stage(1_000_000, (Trial("operations", 10_000, 2),) * len(TRIALS)),
-)
-STAGES = sorted((LARGE_TABLE, *CHECKS))
-
-
-class Found(NamedTuple):
-    """The means of one stage, with a sample for each trial."""
-
-    small: list[Sample]
-    large: list[Sample]
-    audit_bytes: float
-    """Per operation, on the second cluster."""
+type Slices = dict[str, dict[Trial | HttpTrial, list[Slice]]]
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add(
-        "--minutes",
-        type=positive,
-        default=6.25,
-        help="for the whole run; each stage has at least one round",
-    )
-    add("--scale", type=positive, default=1.0, help="multiplies the sizes of the large tables")
-    add_seconds(parser, 1.5)
+    add("--rounds", type=count, default=6, help="of all trials")
+    add("--locks", type=count, default=400_000, help="in the large table")
+    add_seconds(parser, 0.5)
     add("--write", action="store_true", help="update the constants and bench/results/capacity.json")
 
 
 def run(options: argparse.Namespace) -> int:
-    deadline = time.monotonic() + options.minutes * 60
-    with local_cluster(PATIENT) as small, local_cluster(PATIENT) as large:
+    if len(cores := os.sched_getaffinity(0)) < 2:
+        raise BenchError("it needs two cores")
+    with running_tiers(PATIENT) as tiers:
+        tiers.kill("gateway")
         try:
-            found = uvloop.run(measure(small, large, options, deadline))
+            slices, memory = uvloop.run(measure(tiers, cores, options))
         except LoadFailed as error:
             raise BenchError(str(error)) from error
-    constants = calibrated(found)
-    checks = [check(stage.trials[0], found[stage], constants) for stage in CHECKS]
-    print(table(*rows_of(checks)))
-    print(
-        f"{summary(checks)}\n{machine_line('6 nodes, fsync on, load generator on the same machine')}"
-    )
+    constants, sharing = calibrated(slices, memory)
+    text = constants_toml(constants, "python -m bench capacity --write")
+    print(f"{text}\nOn shared cores, the same work took {sharing:.2f} times the CPU time.")
     if options.write:
-        text = constants_toml(constants, "python -m bench capacity --write")
         CONSTANTS.write_text(text, encoding="utf-8")
         options.json = options.json or str(RESULTS / "capacity.json")
-    samples = [asdict(one) for each in found.values() for one in (*each.small, *each.large)]
-    write(options, {"checks": checks, "samples": samples})
+    write(options, {"yardstick_ms": constants.yardstick_ms, "sharing": sharing})
     return 0
 
 
+def pin(pids: list[int], cores: set[int]) -> None:
+    for task in (task for pid in pids for task in Path(f"/proc/{pid}/task").glob("*")):
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setaffinity(int(task.name), cores)
+
+
 async def measure(
-    small: LocalCluster, large: LocalCluster, options: argparse.Namespace, deadline: float
-) -> dict[Stage, Found]:
-    connections = max(trial.connections for stage in STAGES for trial in stage.trials)
-    found = {}
-    async with (
-        probing(await find_target(small.endpoints)) as first,
-        probing(await find_target(large.endpoints), connections) as second,
-    ):
-        await first.load.resize(LOCKS, FILL_RATE)
-        for done, stage in enumerate(STAGES):
-            locks, began = round(stage.locks * options.scale), time.monotonic()
-            added = max(1, locks - len(second.load.tokens))
-            async with within(FILL_S_MAX, f"{locks:,} locks: this machine needs a lower --scale"):
-                await second.load.resize(locks, FILL_RATE)
-            now = time.monotonic()
-            fills_left_s = (now - began) / added * (STAGES[-1].locks * options.scale - locks)
-            until = now + (deadline - now - fills_left_s) / (len(STAGES) - done)
-            await asyncio.sleep(options.seconds)
-            size, count = audit_size(large), operation_count(large)
-            means = await rounds({first: TRIALS, second: stage.trials}, options.seconds, until)
-            audit_bytes = (audit_size(large) - size) / (operation_count(large) - count)
-            found[stage] = Found(means[first], means[second], audit_bytes)
-    return found
-
-
-async def rounds(
-    trials: dict[Probe, tuple[Trial, ...]], seconds: float, until: float
-) -> dict[Probe, list[Sample]]:
-    """Alternate between the clusters, for as many rounds as fit. Return the mean of each trial."""
-    samples: dict[Probe, dict[Trial, list[Sample]]] = {probe: defaultdict(list) for probe in trials}
-    round_s = 0.0
-    while not round_s or time.monotonic() + round_s < until:
-        began = time.monotonic()
-        for step in range(len(TRIALS)):
-            for probe, each in trials.items():
-                for trial in each[step : step + 1]:
-                    sample = await probe.measure(trial, seconds)
-                    if sample is None:
-                        raise BenchError("a leader changed, which distorts the costs: run it again")
-                    samples[probe][trial].append(sample)
-        round_s = time.monotonic() - began
-    return {probe: list(map(mean, each.values())) for probe, each in samples.items()}
-
-
-def audit_size(cluster: LocalCluster) -> int:
-    return sum(file.stat().st_size for file in cluster.folder.glob("node-1/audit/audit-*"))
-
-
-def operation_count(cluster: LocalCluster) -> float:
-    return cluster.metrics(cluster.endpoints[0])["raftlock_audit_commands_total"]
-
-
-def mean(samples: list[Sample]) -> Sample:
-    """Return the mean of one load's rounds, with the memory of the last."""
-    works = zip(*(astuple(one.work) for one in samples), strict=True)
-    work = Work(**{f.name: fmean(each) for f, each in zip(fields(Work), works, strict=True)})
-    rates: dict[str, Any] = {
-        f.name: fmean(getattr(one, f.name) for one in samples)
-        for f in fields(Sample)
-        if f.name not in ("work", "nodes", "memory_bytes")
-    }
-    return replace(samples[-1], work=work, **rates)
-
-
-def calibrated(found: dict[Stage, Found]) -> Constants:
-    """Return all constants, from the calibration's samples and the other benchmarks' results."""
-    scale = _stored("scale") | _stored("scale-renewed")
-
-    def each(kind: str, size: int) -> float:
-        return float(scale[kind][str(size)]["rss_bytes_per_item"])
-
-    paired = [*found[LARGE_TABLE].small, *found[LARGE_TABLE].large]
-    samples = [one for each in found.values() for one in each.small] + found[LARGE_TABLE].large
-    line = linear_regression([s.locks for s in paired], [s.memory_bytes for s in paired])
-    ways = _stored("clients")["ways"]
-    # A leader's bytes for each client, with its session.
-    session, plain, secure = (max(0, ways[way]["bytes"][0]) for way in ("shared", "own", "tls"))
-    faults = _stored("failover-loaded")["systems"]["raftlock"]
-    known = replace(
-        read_constants(),
-        slowdown=best_slowdown(paired),
-        failover_s=max(faults[fault]["gap_max_ms"] for fault in ("kill", "stop", "cut")) / 1_000,
-        memory=Memory(
-            base=max(0.0, line.intercept),
-            lock=max(0.0, line.slope),
-            lease=each("renewed", 1_000_000) - each("locks", 1_000_000),
-            session=session,
-            connection=max(0, plain - session),
-            tls=max(0, secure - plain),
-        ),
+    tiers: Tiers, cores: set[int], options: argparse.Namespace
+) -> tuple[Slices, dict[str, float]]:
+    """Run every trial in each round, and then those on a large table. Also return the HTTP tiers' memory."""
+    tokens = signed(CALLERS + 200 + round(options.rounds * options.seconds * PACED.rate))
+    http, pids, nodes = HttpProbe(tiers, tokens), tiers.pids(), tiers.layout.shards[0]
+    target = await calibration.find_target(
+        [node.client for node in nodes],
+        tls=calling(str(tiers.layout.data / "node-ca.pem")),
+        access_key=tokens[0].decode(),
     )
+    [gateway], [balancer], leader = pids["gateways"], pids["balancer"], pids["leaders"][0]
+    followers = [one.pid for one in tiers.shards[0].processes if one.pid != leader]
+    alone = {"leader": [leader], "followers": followers, "gateway": children(gateway), "balancer": [balancer], "nothing": []}  # fmt: skip
+    everyone = [os.getpid(), *(one for tier in pids.values() for pid in tier for one in (pid, *children(pid)))]  # fmt: skip
+
+    memory: dict[str, float] = {"balancer": rss(balancer)}
+    await (idle := http.new_pool()).open()
+    memory["caller"] = (rss(balancer) - memory["balancer"]) / CONNECTIONS_MAX
+    idle.close()
+    # At once, because HAProxy closes a connection that waits long for its first request.
+    await asyncio.gather(*(http.pool.open(1) for _ in range(CLUMP)))
+    await http.verify(CALLERS // 6)
+    memory["gateway"] = rss(gateway)
+    await http.verify(CALLERS)
+    memory["token"] = (rss(gateway) - memory["gateway"]) / (CALLERS - CALLERS // 6)
+
+    def yardstick_on(own: set[int]) -> float:
+        before = os.sched_getaffinity(0)
+        os.sched_setaffinity(0, own)
+        found = yardstick_ms(repeat=3)
+        os.sched_setaffinity(0, before)
+        return found
+
+    async def one_slice(trial: Trial | HttpTrial, own: set[int]) -> Slice:
+        await http.prepare(trial if isinstance(trial, HttpTrial) else PACED)
+        front, first_ms = (CpuMeter([gateway]), CpuMeter([balancer])), yardstick_on(own)
+        if isinstance(trial, Trial):
+            shard, took_s = await native.measure(trial, options.seconds), 1.0
+        else:
+            before, began = await read_metrics(target.http, target.tls), time.perf_counter()
+            with front[0], front[1]:
+                await http.send(trial, options.seconds)
+                await asyncio.sleep(calibration.APPLY_LAG_S)
+            took_s, after = time.perf_counter() - began, await read_metrics(target.http, target.tls)
+            shard = sample_between(before, after, connections=1)
+            renews = http.work["request"] / (after.time_s - before.time_s) * bool(trial.leases)
+            shard = shard and _on_a_link(shard, renews)
+        if shard is None:
+            raise BenchError("a leader changed, which distorts the costs: run it again")
+        work = HttpWork(second=took_s, **http.work).scaled(1 / took_s)
+        used = (meter.used_s / took_s * 1e6 for meter in front)
+        return Slice((first_ms + yardstick_on(own)) / 2, shard, work, *used)
+
+    slices: Slices = defaultdict(lambda: defaultdict(list))
+    async with calibration.probing(target) as native:
+        for locks, roles in ((calibration.LOCKS, ROLES), (options.locks, LARGE)):
+            await native.load.resize(locks, 10 * calibration.RATE_MAX)
+            for role, trials in [*roles.items()] * options.rounds:
+                pinned = alone[role.split()[0]]
+                own = {max(cores)} if pinned else cores
+                pin(everyone, cores - own or cores)
+                pin(pinned, own)
+                for trial in trials:
+                    slices[role][trial].append(await one_slice(trial, own))
+    http.pool.close()
+    pin(everyone, cores)
+    return slices, memory | {"node_gateway": sum(map(rss, children(leader)))}
+
+
+def _on_a_link(shard: Sample, renews: float) -> Sample:
+    """Count a shard's requests as those of HTTP callers. The frames of renewals need no log entry."""
+    work = replace(shard.work, operation=0, http_operation=shard.work.operation, http_renew=renews)
+    if renews:
+        work = replace(work, frame=0, keep_alive=work.keep_alive + work.frame)
+    return replace(shard, work=work)
+
+
+def mean(values: list[Any]) -> Any:
+    """Return the mean of numbers, or of each field of dataclasses."""
+    if not is_dataclass(first := values[0]):
+        return fmean(values)
+    return type(first)(**{f.name: mean([getattr(one, f.name) for one in values]) for f in fields(first)})  # type: ignore[misc]  # fmt: skip
+
+
+def calibrated(slices: Slices, memory: dict[str, float]) -> tuple[Constants, float]:
+    """Return the constants, and the factor by which shared cores exceed their CPU times."""
+    yardsticks = [one.yardstick_ms for role in slices.values() for trial in role.values() for one in trial]  # fmt: skip
+    quiet_ms = quantiles(yardsticks)[0]
+    means = {role: [mean(each).at(quiet_ms) for each in trials.values()] for role, trials in slices.items()}  # fmt: skip
+    small, large, followers = ([one.shard for one in means[role]] for role in ("leader", *LARGE, "followers"))  # fmt: skip
+    known = replace(read_constants(), slowdown=best_slowdown(small + large))
     about = machine()
-    return fit(samples, known, f"the benchmark, on {about['cores']} shared vCPUs ({about['cpu']})")
+    source = f"the benchmark, with TLS and one vCPU for each tier ({about['cpu']}, yardstick {quiet_ms:.2g} ms)"
+    last = slices["leader"][TRIALS[0]][-1].shard
+    lock = (large[0].memory_bytes - last.memory_bytes) / max(1, large[0].locks - last.locks)
+    scale, ways = _stored("scale") | _stored("scale-renewed"), _stored("clients")["ways"]
+    renewed, tied = (scale[kind]["1000000"]["rss_bytes_per_item"] for kind in ("renewed", "locks"))
+    # A leader's bytes for each client, with its session.
+    session, plain, secure = (ways[way]["bytes"][0] for way in ("shared", "own", "tls"))
+    sizes = {"base": last.memory_bytes - last.locks * lock, "lock": lock, "lease": renewed - tied}
+    sizes |= {"session": session, "connection": plain - session, "tls": secure - plain, **memory}
+    faults = _stored("failover-loaded")["systems"]["raftlock"]
+    in_balancer = [(replace(s.work, link_request=0), s.balancer_cpu_us) for s in means["balancer"]]
+    found = replace(
+        fit(small + large, known, source),
+        yardstick_ms=quiet_ms,
+        failover_s=max(faults[fault]["gap_max_ms"] for fault in ("kill", "stop", "cut")) / 1_000,
+        follower_cpu_us=fit(followers, known, source).follower_cpu_us,
+        gateway_cpu_us=least_squares([(s.work, s.gateway_cpu_us) for s in means["gateway"]], HttpWork())[0],
+        balancer_cpu_us=least_squares(in_balancer, HttpWork())[0],
+        memory=Memory(**{name: max(0, size) for name, size in sizes.items()}),
+    )  # fmt: skip
+    [one] = means["nothing"]
+    used = one.gateway_cpu_us + one.balancer_cpu_us + one.shard.leader_cpu_us + 2 * one.shard.follower_cpu_us  # fmt: skip
+    expected = found.gateway_cpu_us.times(one.work) + found.balancer_cpu_us.times(one.work)
+    expected += found.leader_cpu_us.times(one.shard.work) + 2 * found.follower_cpu_us.times(one.shard.work)  # fmt: skip
+    return found, used / expected
 
 
 def _stored(name: str) -> Any:
     return json.loads((RESULTS / f"{name}.json").read_text(encoding="utf-8"))["results"]
-
-
-def check(trial: Trial, stage: Found, constants: Constants) -> dict[str, Any]:
-    """Return each figure of one load as [planned, measured]."""
-    [found] = stage.large
-    rate = found.work.operation
-    load = ShardLoad(
-        rate=rate,
-        locks=found.locks,
-        clients=trial.connections,
-        session_ttl_s=SESSION_TTL_MS / 1_000,
-        tls=False,
-    )
-    planned = usage(load, fit(stage.small, constants, ""))
-    pairs = {
-        "leader_cpu_us": (planned.leader_cores * 1e6 / rate, found.leader_cpu_us / rate),
-        "follower_cpu_us": (planned.follower_cores * 1e6 / rate, found.follower_cpu_us / rate),
-        "memory_mb": (planned.memory_bytes / 1e6, found.memory_bytes / 1e6),
-        "client_bytes": (planned.client_bytes / rate, found.client_bytes / rate),
-        "peer_bytes": (planned.peer_bytes / rate, found.peer_bytes / rate),
-        "wal_bytes": (planned.wal_bytes / rate, found.wal_bytes / rate),
-        "audit_bytes": (
-            batch_at(rate, read_audit_sizes(), planned.entries).node_bytes,
-            stage.audit_bytes,
-        ),
-    }
-    return {
-        "rate": round(rate),
-        "locks": round(found.locks, -2),
-        "clients": trial.connections,
-        "figures": {name: [round(value, 1) for value in pair] for name, pair in pairs.items()},
-    }
-
-
-def rows_of(checks: list[dict[str, Any]]) -> tuple[list[str], list[list[str]]]:
-    """Return the heads and rows of the table, with a column for each load."""
-    heads = ["Planned / measured"] + [
-        f"{one['rate']:,} ops/s, {one['locks']:,.0f} locks, {one['clients']:,} clients"
-        for one in checks
-    ]
-    rows = [
-        [label, *(compared(*one["figures"][name]) for one in checks)]
-        for name, label in FIGURES.items()
-    ]
-    return heads, rows
-
-
-def _error(planned: float, measured: float) -> float:
-    # A very short run may see no audit bytes.
-    return planned / measured - 1 if measured else math.inf
-
-
-def compared(planned: float, measured: float) -> str:
-    error = _error(planned, measured)
-    return f"{planned:.0f} / {measured:.0f} ({error:+.0%}{', missed' * (abs(error) > TARGET)})"
-
-
-def summary(checks: list[dict[str, Any]]) -> str:
-    errors = [abs(_error(*pair)) for one in checks for pair in one["figures"].values()]
-    met = sum(error <= TARGET for error in errors)
-    return f"{met} of {len(errors)} figures are within the target of {TARGET:.0%}, and the largest error is {max(errors):.0%}."

@@ -26,7 +26,7 @@ RETRY_S = 0.2
 """A failed release is repeated. An acquire has no Idempotency-Key, so it is not."""
 _HEAD = b" HTTP/1.1\r\nHost: locks.example.com\r\nAuthorization: Bearer %b\r\n"
 _GET = b"GET /api/v1/locks/%b" + _HEAD + b"\r\n"
-_POST = (
+POST = (
     b"POST /api/v1/locks/%b"
     + _HEAD
     + b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%b"
@@ -109,7 +109,7 @@ class Callers:
     def _post(
         self, kind: str, caller: int, body: str, due_s: float, then: Callable[..., None]
     ) -> None:
-        request = _POST % (kind.encode(), self._tokens[caller], len(body), body.encode())
+        request = POST % (kind.encode(), self._tokens[caller], len(body), body.encode())
         self._pool.send(request, partial(self._answered, kind, due_s, then))
 
     def _answered(

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import chain
+from statistics import fmean
 
 import uvloop
 
@@ -20,10 +21,13 @@ from bench.http_load.schedule import DOWN_S, FULL_RATE, Load, arrivals
 from bench.http_load.tiers import HOST, Tiers, running_tiers
 from bench.http_load.tokens import signed
 from bench.interfaces.stage import AUDIT_DELAY_S
+from bench.report.machine import yardstick_ms
 from bench.stats.summaries import latency_summary
 
 OPERATIONS = ("acquire", "release", "read")
 """What the rate counts. Costs are divided by these, so they include any renewals."""
+YARDSTICK, YARDSTICK_EVERY_S = ("yardstick_ms", "host"), 5
+"""The host's speed varies, so it is sampled during the run: so often, and at the end of each phase."""
 
 type Used = dict[Label, float]
 
@@ -47,6 +51,7 @@ class Phase:
     """By pair of tiers, for an operation: bytes and packets `to` the second of them, and `back`."""
     events: dict[str, float]
     """For an operation: log entries, JWT verifications and TLS handshakes."""
+    yardstick_ms: float
 
 
 @dataclass(frozen=True)
@@ -136,7 +141,10 @@ def _watch(
     for second, phase in enumerate(phases, 1):
         if stopped.wait(began_s + second - time.monotonic()):
             break
-        used.append(meter.sample(scrape=phases[second : second + 1] != [phase]))
+        is_last = phases[second : second + 1] != [phase]
+        used.append(meter.sample(scrape=is_last))
+        if is_last or second % YARDSTICK_EVERY_S == 0:
+            used[-1][YARDSTICK] = yardstick_ms(repeat=3)
         if second in load.kills:
             restarts[second + DOWN_S] = tiers.kill(load.kills[second])
         if second in restarts:
@@ -172,4 +180,5 @@ def _phase(seconds: Sequence[int], seen: Seen, used: Sequence[Used]) -> Phase:
             for path in sorted(traffic["bytes_to"])
         },
         events=each(EVENTS),
+        yardstick_ms=round(fmean(used[s][YARDSTICK] for s in seconds if YARDSTICK in used[s]), 2),
     )

@@ -3,58 +3,54 @@
 from dataclasses import replace
 from typing import Any
 
-from bench.commands import share
+from bench.commands import accuracy
 from docs.generate import table
 from docs.generate._results import SHORT, figure, machine, read_result
+from raftlock.cli.plan.command import plans_for
 from raftlock.cli.plan.report import summary
 from raftlock.cli.plan.text import dollars
-from raftlock.planning.audit import Retention
-from raftlock.planning.clients import Way, ways_to_connect
 from raftlock.planning.files import read_basis
-from raftlock.planning.plan import Plan, make_plan
+from raftlock.planning.plan import Basis, make_plan
+from raftlock.planning.sizing import TooLarge
+from raftlock.planning.workload import Workload, readings
 
-MANY: dict[str, Any] = {"clients": 2_000_000, "regions": 3}
+EXAMPLE = Workload(rate=66_667, peak=200_000, locks=10e6, hold_s=30, ttl_s=30, clients=2_000_000, regions=3, via_http=True)  # fmt: skip
 VARIANTS: dict[str, dict[str, Any]] = {
-    "`--zones 1 --retention nodes=1d`": {"zones": 1, "retention": Retention(node_days=1)},
-    "`--clients 2`, which batch their requests": {"clients": 2},
-    "`--ttl 30s`, instead of sessions": {"ttl_s": 30},
-    "`--clients 2M --regions 3 --shards-per-client 1 --session-ttl 60`": MANY
-    | {"shards_per_client": 1, "session_ttl_s": 60},
-}
+    "Twice the rates, locks and clients": {"rate": 133_334, "peak": 400_000, "locks": 20e6, "clients": 4_000_000},
+    "`--shards-per-client 1`": {"shards_per_client": 1},
+    "`--via native --clients 1000`": {"via_http": False, "ttl_s": None, "clients": 1_000},
+}  # fmt: skip
+ROUNDS_MIN, SECONDS_MIN = 6, 300
+"""Of a full calibration, and of a full run to compare with."""
 
 
-def _cells(way: Way) -> list[str]:
-    plan = way.outcome
-    if not isinstance(plan, Plan):
-        return ["does not fit", ""]
-    return [str(plan.shards), dollars(plan.bill.total)]
+def _cost(load: Workload, basis: Basis) -> str:
+    try:
+        return dollars(make_plan(load, basis).bill.total)
+    except TooLarge:
+        return "does not fit"
 
 
 def _accuracy() -> str:
-    checked, shared = read_result("capacity"), read_result("share")
-    pairs = [pair for one in checked["results"]["checks"] for pair in one["figures"].values()]
-    error = max(abs(planned / measured - 1) for planned, measured in pairs)
-    one_shard = shared["results"]
-    steady, burst = (figure(one["p99_ms"]) for one in one_shard["periods"].values())
-    planned, measured = one_shard["leader_cpu_ms"]
-    is_full = checked["options"]["scale"] == 1 and share.is_full(shared["options"])
+    calibration, run = read_result("capacity"), read_result("http-load")
+    is_full = (
+        calibration["options"]["rounds"] >= ROUNDS_MIN and run["options"]["seconds"] >= SECONDS_MIN
+    )
     return SHORT * (not is_full) + (
-        "`python -m bench capacity --write` fits the costs, and then predicts CPU time, memory and bytes for three other loads. "
-        f"Its largest error was {error:.0%}. `python -m bench share` runs one shard of the plan above, with bursts to its peak. "
-        f"The p99 was {steady} ms, or {burst} ms in bursts, and the leader used {measured / planned:.2f} times the planned CPU time. "
-        f"The nodes and the load shared {machine(checked)}."
+        f"At {figure(run['options']['rate'])} ops/s on {machine(run)}, {accuracy.summary(accuracy.compared(run))}"
     )
 
 
 def sections() -> dict[str, str]:
     """Return the example and the figures by section name."""
-    basis, load = read_basis(), share.LARGE_LOAD
+    basis = read_basis()
+    plans, _ = plans_for(EXAMPLE, basis)
     variants = [
-        [label, *_cells(ways_to_connect(replace(load, **changes), basis)[0])]
+        [label, *(_cost(load, basis) for load in readings(replace(EXAMPLE, **changes)))]
         for label, changes in VARIANTS.items()
     ]
     return {
-        "plan-example": f"```text\n{summary(make_plan(load, basis))}\n```",
-        "plan-variants": table(("Further options", "Shards", "Monthly cost"), variants),
+        "plan-example": f"```text\n{summary(plans, basis)}\n```",
+        "plan-variants": table(("Change", "Held for 30 s", "All held"), variants),
         "plan-accuracy": _accuracy(),
     }

@@ -26,7 +26,6 @@ _METRICS = {
     "raftlock_serving": None,
     "raftlock_locks": None,
     "raftlock_entries_applied_total": None,
-    "raftlock_wal_written_bytes_total": None,
     "raftlock_operations_total": "operation",
     "raftlock_received_frames_total": "from",
     "raftlock_received_bytes_total": "from",
@@ -136,6 +135,5 @@ def sample_between(
         client_bytes=rate("received_bytes_total:clients", "sent_bytes_total:clients"),
         peer_bytes=rate("received_bytes_total:peers", "sent_bytes_total:peers") / followers,
         peer_frames=rate("received_frames_total:peers", "sent_frames_total:peers") / followers,
-        wal_bytes=rate("wal_written_bytes_total"),
         memory_bytes=new["process_resident_memory_bytes"],
     )

@@ -1,8 +1,8 @@
 """The audit log's size and monthly cost."""
 
-import math
 from collections.abc import Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, replace
+from itertools import pairwise
 
 from raftlock.planning.prices import DAY_S, MONTH_DAYS, StoragePrices
 
@@ -14,15 +14,12 @@ class Measured:
     """Measured bytes per operation, with `batch` operations per log entry."""
 
     batch: int
+    via_http: bool = False
+    """Whether each record has its own principal and address."""
     raw_bytes: float
     """Uncompressed, which is what decides where segments end."""
     node_bytes: float
     parquet_bytes: float
-
-    def as_toml(self) -> str:
-        """Return this measurement as a table of `audit_sizes.toml`."""
-        lines = [f"{f.name} = {getattr(self, f.name)}" for f in fields(self)]
-        return "\n[[batch]]\n" + "\n".join(lines) + "\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,9 +60,18 @@ class Estimate:
 
 
 def batch_at(rate: float, found: Sequence[Measured], entries_per_s: float = 1_000) -> Measured:
-    """Return the measurement whose batches are nearest in size to those of a rate."""
-    batch = max(1, rate / max(1, entries_per_s))
-    return min(found, key=lambda one: abs(math.log(one.batch / batch)))
+    """Return the sizes at a rate, between those of the two nearest batches. `found` is ascending."""
+    batch = max(found[0].batch, rate / max(1, entries_per_s))
+    for small, large in pairwise(found):
+        if batch < large.batch:
+            # An entry's own bytes are shared by its operations.
+            part = (1 / batch - 1 / large.batch) / (1 / small.batch - 1 / large.batch)
+            sizes = {
+                name: part * getattr(small, name) + (1 - part) * getattr(large, name)
+                for name in ("raw_bytes", "node_bytes", "parquet_bytes")
+            }
+            return replace(small, batch=round(batch), **sizes)
+    return found[-1]
 
 
 def estimate(
@@ -79,23 +85,21 @@ def estimate(
 ) -> Estimate:
     """Return the sizes and costs for shards of `nodes` nodes, each with a mean rate in operations per second."""
     a_day = rate * DAY_S * shards
-    node = measured.node_bytes * a_day * retention.node_days * nodes
-    warm = measured.parquet_bytes * a_day * retention.warm_days
-    cold = measured.parquet_bytes * a_day * retention.cold_days
+
+    def tier(name: str, days: float, each: float, copies: int, gb_month: float) -> TierCost:
+        size = each * a_day * days * copies
+        dollars = size / 1e9 * gb_month
+        return TierCost(tier=name, days=days, bytes_an_operation=each, size=size, dollars=dollars)
+
     # A segment ends when it is full or its hour is over.
     segments_a_day = max(24.0 * shards, measured.raw_bytes * a_day / SEGMENT_SIZE)
     moved = prices.move_1000 if retention.cold_days else 0.0
     requests = segments_a_day * MONTH_DAYS / 1_000 * (prices.put_1000 + moved)
+    on_nodes = f"{nodes * shards} nodes"
     tiers = (
-        _tier(
-            f"{nodes * shards} nodes",
-            retention.node_days,
-            measured.node_bytes,
-            node,
-            prices.node_gb_month,
-        ),
-        _tier("warm", retention.warm_days, measured.parquet_bytes, warm, prices.warm_gb_month),
-        _tier("cold", retention.cold_days, measured.parquet_bytes, cold, prices.cold_gb_month),
+        tier(on_nodes, retention.node_days, measured.node_bytes, nodes, prices.node_gb_month),
+        tier("warm", retention.warm_days, measured.parquet_bytes, 1, prices.warm_gb_month),
+        tier("cold", retention.cold_days, measured.parquet_bytes, 1, prices.cold_gb_month),
     )
     return Estimate(
         operations_a_day=a_day,
@@ -103,10 +107,4 @@ def estimate(
         size_a_day=measured.parquet_bytes * a_day,
         tiers=tiers,
         requests_dollars=requests,
-    )
-
-
-def _tier(name: str, days: float, each: float, size: float, gb_month: float) -> TierCost:
-    return TierCost(
-        tier=name, days=days, bytes_an_operation=each, size=size, dollars=size / 1e9 * gb_month
     )

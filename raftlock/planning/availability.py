@@ -36,10 +36,9 @@ class Availability:
 
 def availability(workload: Workload, shard: ShardLoad, constants: Constants) -> Availability:
     """Add up the failovers, and the time in which a majority of the nodes is down."""
-    sites = workload.regions if workload.is_global else workload.zones
     machine_down = MACHINE_FAILURES * REPAIR_S / YEAR_S
     site_down = SITE_FAILURES * SITE_OUTAGE_S / YEAR_S
-    nodes_by_site = [len(range(site, workload.nodes, sites)) for site in range(sites)]
+    nodes_by_site = [len(range(n, workload.nodes, workload.sites)) for n in range(workload.sites)]
     without_quorum_s = YEAR_S * _chance_of_losing(
         workload.nodes // 2 + 1, nodes_by_site, site_down, machine_down
     )

@@ -17,6 +17,8 @@ CONSTANTS = Path(__file__).with_name("constants.toml")
 AUDIT_SIZES = Path(__file__).with_name("audit_sizes.toml")
 FILE_SIZE_MAX = 1 << 20
 NUMBER_MAX = 1e12
+UNUSED_CONSTANTS = ("commit_s", "crowding", "wal_bytes")
+"""Files of 0.2.0 have these."""
 
 
 class BadFile(ValueError):
@@ -36,13 +38,20 @@ def read_storage_prices(path: Path = PRICES) -> StoragePrices:
 
 
 def read_constants(path: Path = CONSTANTS) -> Constants:
-    """Read a file that `constants_toml` wrote. Raise BadFile."""
-    return _record(Constants, _toml(path), f"{path}: ", "a number")
+    """Return the default constants, overridden by those in a file. Raise BadFile."""
+    values = _toml(CONSTANTS)
+    for name, value in _toml(path).items():
+        if isinstance(value, dict) and isinstance(values.get(name), dict):
+            values[name] |= value
+        elif name not in UNUSED_CONSTANTS:
+            values[name] = value
+    return _record(Constants, values, f"{path}: ", "a number")
 
 
-def read_audit_sizes() -> list[Measured]:
+def read_audit_sizes(*, via_http: bool = False) -> list[Measured]:
     """Return the audit log's bytes per operation, for each batch size."""
-    return [Measured(**one) for one in _toml(AUDIT_SIZES)["batch"]]
+    found = [Measured(**one) for one in _toml(AUDIT_SIZES)["batch"]]
+    return [one for one in found if one.via_http == via_http]
 
 
 def read_basis(prices: Path = PRICES, constants: Path = CONSTANTS) -> Basis:
@@ -50,7 +59,7 @@ def read_basis(prices: Path = PRICES, constants: Path = CONSTANTS) -> Basis:
     return Basis(
         constants=read_constants(constants),
         prices=read_prices(prices),
-        audit_sizes=read_audit_sizes(),
+        audit_sizes=[*read_audit_sizes(), *read_audit_sizes(via_http=True)],
     )
 
 
@@ -95,7 +104,7 @@ def _record[Record](kind: type[Record], values: Mapping[str, Any], where: str, n
         value = values.get(name)
         if isinstance(wanted, type) and is_dataclass(wanted):
             if not isinstance(value, dict):
-                raise BadFile(f"{where}the table [{name}] is missing")
+                raise BadFile(f"{where}{name} must be a table")
             checked[name] = _record(wanted, value, f"{where}{name}.", noun)
         elif wanted is str:
             if not isinstance(value, str):

@@ -1,26 +1,18 @@
 """A whole plan: shards, machines, traffic, the audit log and what they cost."""
 
 from collections.abc import Sequence
-from dataclasses import astuple, dataclass, replace
+from dataclasses import astuple, dataclass
 
+from raftlock.planning import sizing
 from raftlock.planning.audit import Estimate, Measured, batch_at, estimate
 from raftlock.planning.availability import Availability, availability
 from raftlock.planning.constants import Constants
+from raftlock.planning.http import GATEWAY_GIB, HttpTiers, http_tiers
 from raftlock.planning.prices import Prices, gb_a_month
-from raftlock.planning.sizing import (
-    Limit,
-    Machines,
-    Node,
-    limits_of,
-    machines_for,
-    node_for,
-    shards_needed,
-)
+from raftlock.planning.sizing import Limit, Machines, Node, TooLarge
 from raftlock.planning.usage import ShardLoad, Usage, usage
 from raftlock.planning.workload import Workload
-
-PACKET_OVERHEAD = 78
-"""What a frame's length, a TLS record, TCP and IP add to it."""
+from raftlock_wire.limits import SHARDS_MAX
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,20 +25,14 @@ class Basis:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Traffic:
-    """Bytes per second of all shards, in both directions and with packet headers."""
-
-    clients: float
-    replication: float
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Bill:
     """Dollars a month."""
 
     machines: float
     disks: float
     """Without the audit log's part of them."""
+    gateways: float
+    balancers: float
     audit: float
     client_traffic: float
     replication_traffic: float
@@ -70,8 +56,7 @@ class Plan:
     limits: Sequence[Limit]
     node: Node
     machines: Machines
-    steady_traffic: Traffic
-    peak_traffic: Traffic
+    http: HttpTiers | None
     audit: Estimate
     """Of all shards together."""
     availability: Availability
@@ -89,18 +74,39 @@ class Plan:
 
 
 def make_plan(workload: Workload, basis: Basis) -> Plan:
-    """Size for the peak, and bill traffic and the audit log at the steady rate. Raise TooLarge."""
+    """Return the cheapest plan that stays within its limits. Raise TooLarge.
+
+    With a given number of shards, more load never costs less. So neither does it with the best one.
+    """
+    plans = []
+    for shards_per_set in range(1, SHARDS_MAX + 1):
+        try:
+            plans.append(_plan_with(shards_per_set, workload, basis))
+        except TooLarge as error:
+            why = error
+    if not plans:
+        raise TooLarge(f"even with {SHARDS_MAX} shards, the most that a set can have, {why}")
+    return min(plans, key=lambda plan: plan.bill.total)
+
+
+def _plan_with(shards_per_set: int, workload: Workload, basis: Basis) -> Plan:
+    """Size for the peak, and bill traffic and the audit log at the steady rate."""
     constants, prices = basis.constants, basis.prices
-    shards_per_set = shards_needed(workload, constants)
     shards = shards_per_set * workload.sets
-    steady = workload.on_one_shard(shards_per_set, workload.rate)
-    peak = workload.on_one_shard(shards_per_set, workload.peak)
-    steady_usage, peak_usage = usage(steady, constants), usage(peak, constants)
+    http = http_tiers(workload, shards_per_set, constants, prices) if workload.via_http else None
+    steady = workload.on_one_shard(shards_per_set, workload.rate, http.gateways_min if http else 0)
+    peak = workload.on_one_shard(shards_per_set, workload.peak, http.gateways_max if http else 0)
+    slow = usage(peak, constants.slower(sizing.HEADROOM))
+    limits = sizing.limits_of(peak, slow.median_s + (http.delay_s if http else 0), workload)
+    if exceeded := [str(limit) for limit in limits if limit.share > 1]:
+        raise TooLarge(f"each is over its limit ({'; '.join(exceeded)})")
+    steady_usage = usage(steady, constants)
 
     records = steady.rate + steady.logged_renewals
+    sizes = [one for one in basis.audit_sizes if one.via_http == workload.via_http]
     audit = estimate(
         rate=records,
-        measured=batch_at(records, basis.audit_sizes, steady_usage.entries),
+        measured=batch_at(records, sizes, steady_usage.entries),
         prices=prices,
         retention=workload.retention,
         nodes=workload.nodes,
@@ -108,45 +114,31 @@ def make_plan(workload: Workload, basis: Basis) -> Plan:
     )
     nodes = shards * workload.nodes
     audit_bytes = audit.tiers[0].size / nodes
-    node = node_for(steady, peak, audit_bytes, constants)
-    machines = machines_for(node, shards_per_set, workload, prices)
+    node = sizing.node_for(peak, slow, audit_bytes, constants)
+    machines = sizing.machines_for(node, shards_per_set, workload, prices)
 
-    traffic = _traffic(steady_usage, shards, workload.nodes)
-    charged = _between_sites(traffic, workload.regions if workload.is_global else workload.zones)
     traffic_gb = prices.region_traffic_gb if workload.is_global else prices.zone_traffic_gb
+    per_flow, sites = gb_a_month(shards) * traffic_gb, workload.sites
     return Plan(
         workload=workload,
         shards_per_set=shards_per_set,
         steady=steady,
         peak=peak,
         steady_usage=steady_usage,
-        peak_usage=peak_usage,
-        limits=limits_of(peak, constants),
+        peak_usage=usage(peak, constants),
+        limits=limits,
         node=node,
         machines=machines,
-        steady_traffic=traffic,
-        peak_traffic=_traffic(peak_usage, shards, workload.nodes),
+        http=http,
         audit=audit,
         availability=availability(workload, peak, constants),
         bill=Bill(
             machines=machines.dollars(prices),
             disks=nodes * (node.disk_bytes - audit_bytes) / 1e9 * prices.node_gb_month,
+            gateways=http.gateways_paid * prices.machine_month(1, GATEWAY_GIB) if http else 0,
+            balancers=http.balancers.dollars(prices) if http else 0,
             audit=audit.dollars,
-            client_traffic=gb_a_month(charged.clients) * traffic_gb,
-            replication_traffic=gb_a_month(charged.replication) * traffic_gb,
+            client_traffic=steady_usage.client_bytes * (1 - 1 / sites) * per_flow,
+            replication_traffic=steady_usage.replication_bytes * (sites > 1) * per_flow,
         ),
     )
-
-
-def _traffic(used: Usage, shards: int, nodes: int) -> Traffic:
-    return Traffic(
-        clients=shards * (used.client_bytes + used.client_frames * PACKET_OVERHEAD),
-        replication=shards * (nodes - 1) * (used.peer_bytes + used.peer_frames * PACKET_OVERHEAD),
-    )
-
-
-def _between_sites(traffic: Traffic, sites: int) -> Traffic:
-    """Return the part that leaves the leader's zone or region. Clients are spread evenly over them."""
-    if sites == 1:
-        return Traffic(clients=0, replication=0)
-    return replace(traffic, clients=traffic.clients * (sites - 1) / sites)

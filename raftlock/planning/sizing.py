@@ -1,4 +1,4 @@
-"""How many shards a load needs, how large their nodes are, and which machines hold them."""
+"""What limits a shard, how large its nodes are, and which machines hold them."""
 
 import math
 from dataclasses import dataclass
@@ -7,14 +7,13 @@ from itertools import count, product
 from raftlock.locks.store.size import LOCK_SIZE, SESSION_SIZE, SLOT_SIZE
 from raftlock.planning.constants import Constants
 from raftlock.planning.prices import GIB, Prices
-from raftlock.planning.usage import ShardLoad, usage
-from raftlock.planning.workload import Workload
+from raftlock.planning.usage import ShardLoad, Usage
+from raftlock.planning.workload import Workload, figure
 from raftlock.replica.members.table_limit import default_limit
 from raftlock.server.config.connection_limits import default_limits
-from raftlock_wire import limits
 
-LOOP_SHARE_MAX = 0.6
-"""Of a leader's event loop at the peak. The rest pays for log entries and snapshots, and keeps queues short."""
+HEADROOM = 1.25
+"""A shard must keep its latency at the peak even if everything takes this much more CPU time."""
 LOCKS_MAX = 10_000_000
 """The largest table that has been measured."""
 FILL_MAX = 0.8
@@ -24,8 +23,8 @@ SHIPPING_US = 5
 SHIPPER_SIZE = 256 << 20
 WAL_SIZE = 512 << 20
 MEMORY_STEP = 256 << 20
-MACHINE_CORES = (2, 4, 8, 16)
-MACHINE_GIB_PER_CORE = (2, 4, 8)
+MACHINE_SIZES = [(cores, cores * gib) for cores, gib in product((2, 4, 8, 16), (2, 4, 8))]
+"""Cores and GiB."""
 SYSTEM_CORES, SYSTEM_GIB = 0.25, 1
 """What each machine keeps for the operating system."""
 
@@ -48,7 +47,7 @@ class Limit:
         return self.used / self.allowed
 
     def __str__(self) -> str:
-        return f"{self.name}: {self.used:,.0f} of the {self.allowed:,.0f} allowed"
+        return f"{self.name}: {figure(self.used)}, with {figure(self.allowed)} allowed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,41 +76,27 @@ class Machines:
         return self.count * prices.machine_month(self.cores, self.memory_gib)
 
 
-def limits_of(peak: ShardLoad, constants: Constants) -> list[Limit]:
+def limits_of(peak: ShardLoad, median_s: float, workload: Workload) -> list[Limit]:
     """Return a shard's limits, the tightest first."""
-    loop_ms = usage(peak, constants).loop_share * 1_000
     found = [
-        Limit(name="CPU ms a second on the leader's event loop", used=loop_ms, allowed=LOOP_SHARE_MAX * 1_000),
-        Limit(name="ms for its clients to reconnect after a failover", used=peak.reconnect_s * 1_000, allowed=peak.reconnect_s_max * 1_000),
+        Limit(name="median ms at the peak", used=median_s * 1_000, allowed=workload.latency_s * 1_000),
+        Limit(name="ms to reconnect after a failover", used=peak.reconnect_s * 1_000, allowed=peak.reconnect_s_max * 1_000),
         Limit(name="locks", used=peak.locks, allowed=LOCKS_MAX),
     ]  # fmt: skip
     return sorted(found, key=lambda limit: -limit.share)
 
 
-def shards_needed(workload: Workload, constants: Constants) -> int:
-    """Return the fewest shards for each set that stay within their limits at the peak. Raise TooLarge."""
-    for shards in range(1, limits.SHARDS_MAX + 1):
-        found = limits_of(workload.on_one_shard(shards, workload.peak), constants)
-        if found[0].share <= 1:
-            return shards
-    exceeded = "; ".join(str(limit) for limit in found if limit.share > 1)
-    raise TooLarge(
-        f"even with {limits.SHARDS_MAX} shards, the most that a set can have, each is over its limit ({exceeded})"
-    )
-
-
-def node_for(steady: ShardLoad, peak: ShardLoad, audit_bytes: float, constants: Constants) -> Node:
-    """Return the size of a node that keeps so many bytes of audit log."""
-    busy = usage(peak, constants)
-    reconnecting = peak.reconnect_s / peak.reconnect_s_max
-    loop = max(busy.leader_cores, busy.loop_share / LOOP_SHARE_MAX, reconnecting)
-    cores = loop + steady.rate * SHIPPING_US / 1e6
+def node_for(peak: ShardLoad, busy: Usage, audit_bytes: float, constants: Constants) -> Node:
+    """Return the size of a node that is so busy at the peak, and keeps so many bytes of audit log."""
+    loop = max(busy.leader_cores, peak.reconnect_s / peak.reconnect_s_max)
+    cores = loop + (peak.rate * SHIPPING_US + constants.gateway_cpu_us.second) / 1e6
     accounted = peak.locks * LOCK_SIZE + peak.clients * (SESSION_SIZE + SLOT_SIZE)
     # A follower holds two tables while it installs a snapshot.
     resident = (busy.memory_bytes + peak.locks * constants.memory.lock + SHIPPER_SIZE) / FILL_MAX
     sizes = count(_round_up(resident, MEMORY_STEP), MEMORY_STEP)
     memory = next(size for size in sizes if default_limit(size) * FILL_MAX >= accounted)
     connections = math.ceil(peak.clients / FILL_MAX)
+    default = default_limits(memory, tls=True).clients
     audit = _round_up(max(audit_bytes, 1), GIB)
     # Two snapshots, each of which is smaller than the table's accounted size.
     disk = (WAL_SIZE + 2 * accounted) / FILL_MAX + audit
@@ -120,27 +105,19 @@ def node_for(steady: ShardLoad, peak: ShardLoad, audit_bytes: float, constants: 
         memory_bytes=memory,
         disk_bytes=_round_up(disk, GIB),
         audit_bytes=audit,
-        connections_max=connections
-        if connections > default_limits(memory, tls=peak.tls).clients
-        else None,
+        connections_max=connections if connections > default else None,
     )
 
 
 def machines_for(node: Node, shards_per_set: int, workload: Workload, prices: Prices) -> Machines:
     """Return the cheapest machines on which no two nodes of a shard meet. Raise TooLarge."""
-    choices = []
-    for cores, gib_per_core in product(MACHINE_CORES, MACHINE_GIB_PER_CORE):
-        gib = cores * gib_per_core
-        room = int(
-            min((cores - SYSTEM_CORES) / node.cores, (gib - SYSTEM_GIB) * GIB / node.memory_bytes)
-        )
-        if room:
+    choices, node_gib = [], node.memory_bytes / GIB
+    for cores, gib in MACHINE_SIZES:
+        if room := int(min((cores - SYSTEM_CORES) / node.cores, (gib - SYSTEM_GIB) / node_gib)):
             machines = math.ceil(shards_per_set / room) * workload.nodes * workload.sets
             choices.append(Machines(count=machines, cores=cores, memory_gib=gib))
     if not choices:
-        raise TooLarge(
-            f"no machine holds a node of {node.cores:g} cores and {node.memory_bytes / GIB:g} GiB"
-        )
+        raise TooLarge(f"no machine holds a node of {node.cores:g} cores and {node_gib:g} GiB")
     return min(choices, key=lambda machines: machines.dollars(prices))
 
 

@@ -8,7 +8,7 @@ import click
 from raftlock.cli.output import EXIT_USAGE, emit, fail
 from raftlock.cli.params import Integer, json_option
 from raftlock.cli.plan.params import RATE_MAX, Amount, prices_option, retention_option
-from raftlock.cli.plan.text import dollars, size, tier_table
+from raftlock.cli.plan.text import aligned, dollars, size
 from raftlock.planning.audit import Estimate, Retention, batch_at, estimate
 from raftlock.planning.files import BadFile, read_audit_sizes, read_storage_prices
 
@@ -60,11 +60,15 @@ def estimate_command(
 
 def as_text(found: Estimate, nodes: int) -> str:
     """Format the estimate as text."""
+    tiers = [
+        (t.tier, f"{t.days:g}", f"{t.bytes_an_operation:.1f}", size(t.size), dollars(t.dollars))
+        for t in found.tiers
+    ]
     lines = [
         f"{found.operations_a_day:,.0f} operations per day ({found.batch} per log entry): "
         f"{size(found.size_a_day)} shipped per day",
         "",
-        *tier_table(found.tiers),
+        *aligned([("tier", "days", "bytes per operation", "size", "per month"), *tiers]),
         "",
         f"requests  {dollars(found.requests_dollars)} per month",
         f"total     {dollars(found.dollars)} per month",

@@ -5,11 +5,13 @@ import textwrap
 from collections.abc import Sequence
 
 from raftlock.planning.availability import GLOBAL_ELECTION_MS
+from raftlock.planning.http import BUSY_MAX
 from raftlock.planning.plan import Plan
 from raftlock.planning.prices import GIB
 from raftlock.planning.workload import figure
 
 GLOBAL_HEARTBEAT_MS = 50
+GATEWAY_CONNECTIONS_SIZE = 512 << 20
 
 
 def chart_values(plan: Plan, notes: Sequence[str]) -> str:
@@ -44,4 +46,23 @@ spread:
   zones: {zones}
   hosts: required
 config:
-{settings}"""
+{settings}{_gateways(plan)}"""
+
+
+def _gateways(plan: Plan) -> str:
+    if (http := plan.http) is None:
+        return ""
+    regions, balancers = plan.workload.regions, http.balancers
+    memory = f"{(http.gateway_memory_bytes + GATEWAY_CONNECTIONS_SIZE) >> 20}Mi"
+    return f"""\
+# Each region also needs HAProxy on {balancers.count // regions} machines with {balancers.cores} cores and {balancers.memory_gib} GiB each.
+gateway:
+  enabled: true
+  resources:
+    requests: {{cpu: 1000m, memory: {memory}}}
+    limits: {{memory: {memory}}}
+  autoscaling:
+    minReplicas: {http.gateways_min // regions}
+    maxReplicas: {http.gateways_max // regions}
+    cpu: {BUSY_MAX * 1_000:.0f}m
+"""

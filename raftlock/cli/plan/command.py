@@ -1,6 +1,7 @@
 """`raftlock plan`: the shards, machines and monthly cost that a load needs."""
 
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,20 +15,17 @@ from raftlock.cli.plan import report
 from raftlock.cli.plan.chart import chart_values
 from raftlock.cli.plan.params import RATE_MAX, Amount, prices_option, retention_option
 from raftlock.cli.plan.saving import check_replaceable, save
-from raftlock.planning.clients import first_that_fits, ways_to_connect
-from raftlock.planning.files import (
-    CONSTANTS,
-    BadFile,
-    constants_toml,
-    read_basis,
-)
-from raftlock.planning.plan import Basis
-from raftlock.planning.workload import CLIENTS_DEFAULT, HOLD_S_DEFAULT, Workload, table_size
+from raftlock.planning import workload as loads
+from raftlock.planning.files import CONSTANTS, BadFile, constants_toml, read_basis
+from raftlock.planning.plan import Basis, Plan, make_plan
+from raftlock.planning.sizing import TooLarge
+from raftlock.planning.workload import HOLD_S_DEFAULT, Workload
 from raftlock_wire import limits
 
 AMOUNT_MAX = 10_000_000_000
 REGIONS_MAX = 100
 _FILE = UserPath(dir_okay=False, path_type=Path)
+_with_default = partial(click.option, show_default=True)
 _SESSION_TTL = Duration(
     f"{limits.SESSION_TTL_MS_MIN // 1_000}s", f"{limits.SESSION_TTL_MS_MAX // 1_000}s"
 )
@@ -60,54 +58,51 @@ _SESSION_TTL = Duration(
     "--ttl",
     "ttl_s",
     type=TTL,
-    help="Each lock has its own lease of this length, and renews it. By default, locks are tied to sessions.",
+    help="Each lock has its own lease of this length, and renews it. By default, native locks are tied to sessions, and HTTP leases last for --hold, but at least 30s.",
 )
-@click.option(
+@_with_default(
     "--clients",
     type=Amount(AMOUNT_MAX, whole=True),
-    default=CLIENTS_DEFAULT,
-    show_default=True,
+    default=loads.CLIENTS_DEFAULT,
     help="Clients that are connected at once.",
+)
+@_with_default(
+    "--via",
+    type=click.Choice(["native", "http"]),
+    default="native",
+    help="Whether they use a client library, or call the HTTP API with JWTs through balancers and gateways.",
+)
+@click.option(
+    "--latency",
+    "latency_s",
+    type=Duration("1ms", "1s"),
+    help=f"The median that an operation must not exceed at the peak. The default is {loads.LATENCY_MS_DEFAULT}ms.",
 )
 @click.option(
     "--shards-per-client",
     type=Integer(1, limits.SHARDS_MAX),
-    help="How many shards one client's names are on: 1 if they share a placement key. The default is all, if that fits.",
+    help="How many shards one client's names are on: 1 if they share a placement key. The default is all.",
 )
 @click.option(
     "--session-ttl",
     "session_ttl_s",
     type=_SESSION_TTL,
-    help=f"The TTL of the clients' sessions. The default is {limits.SESSION_TTL_MS_DEFAULT // 1_000}s, if that fits.",
+    help=f"The TTL of native clients' sessions. The default is {limits.SESSION_TTL_MS_DEFAULT // 1_000}s.",
 )
-@click.option(
-    "--regions",
-    type=Integer(1, REGIONS_MAX),
-    default=1,
-    show_default=True,
-    help="Number of regions.",
-)
-@click.option(
+@_with_default("--regions", type=Integer(1, REGIONS_MAX), default=1, help="Number of regions.")
+@_with_default(
     "--layout",
     type=click.Choice(["regional", "global"]),
     default="regional",
-    show_default=True,
     help="A set of shards in each region, or one set across all of them.",
 )
-@click.option(
+@_with_default(
     "--zones",
     type=click.Choice([1, 3]),
     default=3,
-    show_default=True,
     help="Zones that a region's nodes and clients are spread over.",
 )
-@click.option(
-    "--nodes",
-    type=click.Choice([3, 5, 7]),
-    default=3,
-    show_default=True,
-    help="Nodes in each shard.",
-)
+@_with_default("--nodes", type=click.Choice([3, 5, 7]), default=3, help="Nodes in each shard.")
 @retention_option
 @prices_option
 @click.option(
@@ -118,7 +113,7 @@ _SESSION_TTL = Duration(
     "constants_file",
     type=_FILE,
     default=CONSTANTS,
-    help="Plan with constants that --save wrote, instead of the benchmark's.",
+    help="A file that --save wrote, or one that overrides some of raftlock/planning/constants.toml.",
 )
 @click.option(
     "--calibrate",
@@ -128,11 +123,10 @@ _SESSION_TTL = Duration(
 @click.option(
     "--save", "save_file", type=_FILE, help="With --calibrate: write the constants to this file."
 )
-@click.option(
+@_with_default(
     "--seconds",
     type=Duration("1s", "10m"),
     default="60s",
-    show_default=True,
     help="With --calibrate: how long to measure.",
 )
 @click.option(
@@ -158,13 +152,14 @@ def plan(
 ) -> None:
     """Work out the shards, machines and monthly cost for a load.
 
-    Also prints cores, memory, disk, bandwidth, connections, the audit log's tiers, the expected availability and
-    every assumption. Numbers can be written as 200k, 10M or 10,000,000. No cluster is needed, except to --calibrate.
+    Also prints latency, gateways, balancers, traffic, the audit log, the expected availability and every
+    assumption. If --locks and --hold disagree, it plans for each. Numbers can be written as 200k, 10M or 10,000,000.
+    No cluster is needed, except to --calibrate.
 
     \b
     Examples:
       raftlock plan --ops-per-second 66667 --peak 200k --locks 10M
-      raftlock plan --ops-per-second 5k --hold 2m --clients 20k \\
+      raftlock plan --ops-per-second 5k --clients 200k --via http \\
           --regions 3 --prices mine.toml --values plan.yaml
       raftlock plan --calibrate --save ours.toml
       raftlock plan --ops-per-second 5k --constants ours.toml --json
@@ -180,9 +175,7 @@ def plan(
         _refuse_flags({"save_file", "seconds", "http"}, "needs --calibrate")
     if calibrate and load["rate"] is None:
         _refuse_flags({"values_file", *load}, "needs --ops-per-second")
-        workload, notes = None, list[str]()
-    else:
-        workload, notes = _workload(**load)
+    workload = None if calibrate and load["rate"] is None else _workload(**load)
     if values_file and save_file and values_file.resolve() == save_file.resolve():
         raise click.UsageError("--values and --save must name different files")
     for flag, path in (("--values", values_file), ("--save", save_file)):
@@ -207,8 +200,11 @@ def plan(
     if workload is None:
         emit(as_json, {"constants": asdict(basis.constants)}, constants_text.rstrip())
         return
-    fixed = {name for name in report.FLAGS if load[name] is not None}
-    _print_plan(workload, basis, notes, fixed=fixed, values_file=values_file, as_json=as_json)
+    plans, notes = plans_for(workload, basis)
+    if values_file:
+        save(values_file, chart_values(plans[0], notes))
+        warn(f"wrote the chart's values to {values_file}")
+    emit(as_json, report.as_values(plans, basis, notes), report.as_text(plans, basis, notes))
 
 
 def _refuse_flags(names: set[str], why: str) -> None:
@@ -220,16 +216,9 @@ def _refuse_flags(names: set[str], why: str) -> None:
 
 
 def _workload(
-    *,
-    rate: float | None,
-    peak: float | None,
-    locks: float | None,
-    hold_s: float | None,
-    clients: float,
-    layout: str,
-    **others: Any,
-) -> tuple[Workload, list[str]]:
-    """Return the workload of the options, and notes on how they were read. Raise UsageError."""
+    *, rate: float | None, peak: float | None, locks: float | None, layout: str, **others: Any
+) -> Workload:
+    """Return the workload of the options. Raise UsageError."""
     if rate is None:
         raise click.UsageError("--ops-per-second is required, as in --ops-per-second 5k")
     peak = peak or rate
@@ -237,10 +226,13 @@ def _workload(
         raise click.UsageError(
             f"--peak {peak:,.10g} is below --ops-per-second {rate:,.10g}: it is a rate too, not a factor"
         )
-    locks, reading = table_size(rate, peak, locks, hold_s)
     given = {name: value for name, value in others.items() if value is not None}
-    workload = Workload(rate=rate, peak=peak, locks=locks, clients=int(clients), **given)
-    if layout == "global":
+    locks = locks or max(1.0, loads.locks_held(peak, given.setdefault("hold_s", HOLD_S_DEFAULT)))
+    if given.pop("via") == "http":
+        _refuse_flags({"session_ttl_s"}, "does not apply to --via http, which needs no sessions")
+        given = {"via_http": True, "ttl_s": max(given.get("hold_s", 0), HOLD_S_DEFAULT)} | given
+    workload = Workload(rate=rate, peak=peak, locks=locks, is_global=layout == "global", **given)
+    if workload.is_global:
         _refuse_flags(
             {"zones"}, "does not apply to --layout global, which spreads nodes over regions"
         )
@@ -249,39 +241,25 @@ def _workload(
                 "--layout global needs at least 3 --regions, so that a majority survives the loss of one, "
                 "and at least as many --nodes"
             )
-        workload = replace(workload, is_global=True)
-    return workload, [reading] if reading else []
+    return workload
 
 
-def _print_plan(
-    workload: Workload,
-    basis: Basis,
-    notes: list[str],
-    *,
-    fixed: set[str],
-    values_file: Path | None,
-    as_json: bool,
-) -> None:
-    ways = ways_to_connect(workload, basis)
-    chosen = first_that_fits(ways, fixed)
-    if chosen is None:
-        advice = "Split it over several sets (--regions), or use faster cores (--calibrate)."
-        fail(
-            f"this load does not fit: {ways[0].outcome}. {advice}\n\n{report.ways_as_text(ways)}".strip(),
-            ways_to_connect=report.ways_as_values(ways),
+def plans_for(stated: Workload, basis: Basis) -> tuple[list[Plan], list[str]]:
+    """Return a plan for each reading that fits, and notes. Exit if the first does not."""
+    plans, notes, readings = list[Plan](), list[str](), loads.readings(stated)
+    if len(readings) > 1:
+        notes.append(
+            f"Holds of {stated.hold_s:,g} s make {readings[0].held(stated.rate):,.0f} locks at the average rate, not {stated.locks:,.0f}, "
+            "so there are two readings. --values is for the first. Leave out --hold to plan only for the second."
         )
-    way, found = chosen
-    if way.changes:
-        notes = [
-            f"As given, this load does not fit: {ways[0].outcome}. This plan holds only if "
-            f"{way.description} ({report.flags_of(way)}).",
-            *notes,
-        ]
-    if values_file:
-        save(values_file, chart_values(found, notes))
-        warn(f"wrote the chart's values to {values_file}")
-    emit(
-        as_json,
-        report.as_values(found, basis, notes, ways),
-        report.as_text(found, basis, notes, ways),
-    )
+    for workload in readings:
+        try:
+            plans.append(make_plan(workload, basis))
+        except TooLarge as error:
+            advice = "You can allow a higher --latency, split it over more sets (--regions), or use faster cores (--calibrate)."
+            if not workload.via_http and workload.clients > loads.CLIENTS_DEFAULT:
+                advice = "Each native client costs a session and a connection on every shard: try --via http, or --shards-per-client 1 with a longer --session-ttl."
+            if not plans:
+                fail(f"this load does not fit: {error}. {advice}")
+            notes.append(f"The load does not fit {report.reading_of(workload)}: {error}. {advice}")
+    return plans, notes

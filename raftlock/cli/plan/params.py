@@ -52,7 +52,7 @@ class Amount(click.ParamType[float]):
                 param,
                 ctx,
             )
-        return amount
+        return int(amount) if self._whole else amount
 
 
 class Kept(click.ParamType[Retention]):

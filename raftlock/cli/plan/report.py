@@ -7,38 +7,26 @@ from dataclasses import asdict
 from typing import Any
 
 from raftlock.cli.output import counted, printable
-from raftlock.cli.plan.text import aligned, dollars, size, tier_table
+from raftlock.cli.plan.text import aligned, dollars, size
 from raftlock.planning.assumptions import assumptions, beyond_measurements
-from raftlock.planning.clients import Way
-from raftlock.planning.plan import Basis, Plan, Traffic
+from raftlock.planning.plan import Basis, Plan
 from raftlock.planning.prices import GIB
-from raftlock.planning.workload import figure
+from raftlock.planning.sizing import Machines
+from raftlock.planning.workload import Workload, figure
 
 WIDTH = 100
-FLAGS = {
-    "shards_per_client": "--shards-per-client",
-    "session_ttl_s": "--session-ttl",
-    "clients": "--clients",
-}
-"""The options that set the fields which a `Way` changes."""
 _BILL = {
-    "machines": "machines",
-    "disks": "disks, without the audit log",
-    "audit": "audit log, with its requests",
-    "client_traffic": "traffic with clients",
-    "replication_traffic": "traffic between nodes",
+    "machines": "nodes' machines",
+    "disks": "nodes' disks",
+    "audit": "audit log",
+    "client_traffic": "traffic to nodes",
+    "replication_traffic": "replication",
 }
-_WAYS_NOTE = (
-    "A placement key, as in {tenant-7}:order:1, keeps a client's names on one shard. A longer session delays the "
-    "release of a dead client's locks. HTTP callers need no session, but each request costs several times the CPU time."
-)
 
 
-def as_values(
-    plan: Plan, basis: Basis, notes: Sequence[str], ways: Sequence[Way]
-) -> dict[str, Any]:
-    """Return the JSON object. Totals are over all regions."""
-    machines = plan.machines
+def as_values(plans: Sequence[Plan], basis: Basis, notes: Sequence[str]) -> dict[str, Any]:
+    """Return the JSON object of the first reading. Totals are over all regions."""
+    plan, machines, (steady, peak) = plans[0], plans[0].machines, _traffic(plans[0])
     return {
         "shards": plan.shards,
         "machines": machines.count,
@@ -50,12 +38,11 @@ def as_values(
         "memory_bytes": machines.count * machines.memory_gib * GIB,
         "disk_bytes": plan.nodes * plan.node.disk_bytes,
         "connections": round(plan.peak.clients * plan.shards),
-        "bandwidth_bytes_per_second": {
-            "steady": asdict(plan.steady_traffic),
-            "peak": asdict(plan.peak_traffic),
-        },
+        "bandwidth_bytes_per_second": {"steady": steady, "peak": peak},
         "machine": {"cores": machines.cores, "memory_gib": machines.memory_gib},
         "node": asdict(plan.node),
+        "http": plan.http and asdict(plan.http),
+        "median_ms": dict(zip(("steady", "peak"), _medians_ms(plan), strict=True)),
         "shard": {
             "steady": asdict(plan.steady) | asdict(plan.steady_usage),
             "peak": asdict(plan.peak) | asdict(plan.peak_usage),
@@ -67,7 +54,7 @@ def as_values(
         "limits": list(map(asdict, plan.limits)),
         "extrapolated": beyond_measurements(plan, basis),
         "notes": list(notes),
-        "ways_to_connect": ways_as_values(ways),
+        "other_reading": as_values(plans[1:], basis, notes) if plans[1:] else None,
         "assumptions": assumptions(plan, basis),
         "workload": asdict(plan.workload),
         "prices": asdict(basis.prices),
@@ -75,82 +62,87 @@ def as_values(
     }
 
 
-def ways_as_values(ways: Sequence[Way]) -> list[dict[str, Any]]:
-    """Return each way with its flags, and its plan's totals or why it has none."""
-    return [
-        {"description": way.description, "flags": flags_of(way)}
-        | (
-            {
-                "shards": way.outcome.shards,
-                "machines": way.outcome.machines.count,
-                "dollars_per_month": round(way.outcome.bill.total, 2),
-            }
-            if isinstance(way.outcome, Plan)
-            else {"error": str(way.outcome)}
-        )
-        for way in ways
-    ]
-
-
-def flags_of(way: Way) -> str:
-    """Return the flags that ask for this way."""
-    return " ".join(f"{FLAGS[name]} {value}" for name, value in way.changes.items())
-
-
-def as_text(plan: Plan, basis: Basis, notes: Sequence[str], ways: Sequence[Way]) -> str:
+def as_text(plans: Sequence[Plan], basis: Basis, notes: Sequence[str]) -> str:
     """Return the whole report."""
-    bill = [(_BILL[name], dollars(value)) for name, value in asdict(plan.bill).items()]
-    sections = [
-        summary(plan),
-        *(_wrapped(f"Note: {note}", "") for note in notes),
-        _titled("Audit log", tier_table(plan.audit.tiers)),
-        _titled("Per month", aligned([*bill, ("total", dollars(plan.bill.total))])),
-        ways_as_text(ways),
-        "\n".join(["Assumptions", *(_wrapped(one, "  - ") for one in assumptions(plan, basis))]),
+    listed = [_wrapped(one, "  - ") for one in assumptions(plans[0], basis)]
+    remarks = [_wrapped(f"Note: {note}", "") for note in notes]
+    return "\n\n".join([summary(plans, basis), *remarks, "\n".join(["Assumptions", *listed])])
+
+
+def summary(plans: Sequence[Plan], basis: Basis) -> str:
+    """Return the headlines, and the table of resources and costs with a column for each reading."""
+    columns = [_resources(plan, basis) | _bill(plan) for plan in plans]
+    rows = [(label, *(column[label] for column in columns)) for label in columns[0]]
+    headlines = [
+        f"{counted(plan.shards, 'shard')} on {plan.machines.count} machines, {dollars(plan.bill.total)} a month "
+        f"(computed, not measured){f', {reading_of(plan.workload)}' * (len(plans) > 1)}"
+        for plan in plans
     ]
-    return "\n\n".join(filter(None, sections))
+    if len(plans) > 1:
+        rows.insert(0, ("", *(reading_of(plan.workload) for plan in plans)))
+    return "\n".join([*headlines, "", *aligned(rows)])
 
 
-def summary(plan: Plan) -> str:
-    """Return the headline and the table of resources."""
-    load, node, machines, up = plan.workload, plan.node, plan.machines, plan.availability
-    regions = f", {plan.shards_per_set} in each of {load.sets} regions" if load.sets > 1 else ""
-    rows = [
-        ("shards", f"{plan.shards}{regions}, with {load.nodes} nodes each"),
-        ("each shard", f"{figure(plan.steady.rate)} ops/s, {figure(plan.peak.rate)} at the peak, {plan.peak.locks:,.0f} locks"),
-        ("limited by", str(plan.limits[0])),
-        ("machines", f"{machines.count}, with {machines.cores} cores and {machines.memory_gib} GiB each"),
-        ("cores", f"{machines.count * machines.cores:,}; {node.cores:g} for each node"),
-        ("memory", f"{machines.count * machines.memory_gib:,} GiB; {node.memory_bytes / GIB:g} GiB for each node"),
-        ("disk", f"{size(plan.nodes * node.disk_bytes)} of SSD; {node.disk_bytes // GIB:,} GiB for each node"),
-        ("bandwidth", _bandwidth(plan.steady_traffic)),
-        ("  at the peak", _bandwidth(plan.peak_traffic)),
-        ("connections", f"{plan.peak.clients * plan.shards:,.0f}; {plan.peak.clients:,.0f} on each leader, with {plan.peak.keep_alives:,.0f} keep-alives a second"),
-        ("availability", f"{percent(up.share)}: {up.failovers:g} failovers of {figure(up.failover_s)} s a year, and {up.without_quorum_s:,.0f} s without a quorum"),
-    ]  # fmt: skip
-    headline = (
-        f"{counted(plan.shards, 'shard')} on {machines.count} machines, {dollars(plan.bill.total)} a month "
-        "(computed, not measured)"
+def reading_of(load: Workload) -> str:
+    """Return which of --hold and --locks a workload follows."""
+    if load.hold_s is None:
+        return f"if {load.locks:,.0f} locks are held"
+    return f"if locks are held for {load.hold_s:,g} s"
+
+
+def _resources(plan: Plan, basis: Basis) -> dict[str, str]:
+    load, node, http, up = plan.workload, plan.node, plan.http, plan.availability
+    to_nodes, replication = (
+        "{}/s, {}/s at the peak".format(*(size(one[kind]) for one in _traffic(plan)))
+        for kind in ("clients", "replication")
     )
-    return "\n".join([headline, "", *aligned(rows)])
+    regions = f" ({plan.shards_per_set} a region)" * (load.sets > 1)
+    renewals, batches, _ = load.renewals(load.rate, plan.shards_per_set)
+    tiers = {} if http is None else {
+        "gateways": f"{http.gateways_min} to {http.gateways_max} of 1 core, {figure(http.gateways_paid)} paid for",
+        "balancers": _machines(http.balancers),
+    }  # fmt: skip
+    return {
+        "locks": f"{load.held(load.rate):,.0f}, with room for {load.locks:,.0f}",
+        "renewals": f"{figure(renewals)}/s" + f" in {figure(batches)} requests/s" * bool(batches),
+        "median": "{:.1f} ms, {:.1f} at the peak".format(*_medians_ms(plan)),
+        "shards": f"{plan.shards}{regions} of {load.nodes} nodes",
+        "  each": f"{figure(plan.steady.rate)} ops/s, {figure(plan.peak.rate)} at the peak",
+        "  connections": f"{plan.peak.clients:,.0f} on each leader",
+        "  limited by": plan.limits[0].name,
+        "  extrapolated": ", ".join(beyond_measurements(plan, basis)) or "nothing",
+        "machines": _machines(plan.machines),
+        "  each node": f"{node.cores:g} cores, {node.memory_bytes / GIB:g} GiB, {node.disk_bytes // GIB:,} GiB of SSD",
+        **tiers,
+        "traffic to nodes": to_nodes,
+        "replication": replication,
+        "audit on nodes": f"{size(plan.audit.tiers[0].size)}, at {plan.audit.tiers[0].bytes_an_operation:.0f} B an operation",
+        "  shipped": "{} warm, {} cold".format(*(size(one.size) for one in plan.audit.tiers[1:])),
+        "availability": f"{percent(up.share)}, with {up.failovers:g} gaps of {figure(up.failover_s)} s a year",
+    }  # fmt: skip
 
 
-def ways_as_text(ways: Sequence[Way]) -> str:
-    """Return the table of ways to connect, or "" if there is only one."""
-    if len(ways) == 1:
-        return ""
-    rows = [("way", "shards", "machines", "per month")]
-    for way in ways:
-        if isinstance(found := way.outcome, Plan):
-            totals = (str(found.shards), str(found.machines.count), dollars(found.bill.total))
-        else:
-            totals = ("-", "-", "does not fit")
-        rows.append((way.description, *totals))
-    return _titled("Ways to connect the clients", aligned(rows)) + "\n" + _wrapped(_WAYS_NOTE, "  ")
+def _bill(plan: Plan) -> dict[str, str]:
+    items = asdict(plan.bill).items()
+    return {"per month": dollars(plan.bill.total)} | {
+        f"  {_BILL.get(name, name)}": dollars(value)
+        for name, value in items
+        if plan.http or name in _BILL
+    }
 
 
-def _titled(title: str, lines: Sequence[str]) -> str:
-    return "\n  ".join([title, *lines])
+def _traffic(plan: Plan) -> list[dict[str, float]]:
+    both, n = (plan.steady_usage, plan.peak_usage), plan.shards
+    return [{"clients": n * u.client_bytes, "replication": n * u.replication_bytes} for u in both]
+
+
+def _medians_ms(plan: Plan) -> list[float]:
+    delay_s = plan.http.delay_s if plan.http else 0
+    return [(one.median_s + delay_s) * 1e3 for one in (plan.steady_usage, plan.peak_usage)]
+
+
+def _machines(machines: Machines) -> str:
+    return f"{machines.count} of {machines.cores} cores and {machines.memory_gib} GiB"
 
 
 def _wrapped(text: str, indent: str) -> str:
@@ -161,10 +153,6 @@ def _wrapped(text: str, indent: str) -> str:
         subsequent_indent=" " * len(indent),
         break_on_hyphens=False,
     )
-
-
-def _bandwidth(traffic: Traffic) -> str:
-    return f"{size(traffic.clients)}/s with clients, {size(traffic.replication)}/s between nodes"
 
 
 def percent(share: float) -> str:

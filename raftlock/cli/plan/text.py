@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-from raftlock.planning.audit import TierCost
-
 
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     """Return the rows as lines, with their cells in columns."""
@@ -12,16 +10,6 @@ def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
         for row in rows
     ]
-
-
-def tier_table(tiers: Sequence[TierCost]) -> list[str]:
-    """Return the lines of a table of audit tiers."""
-    rows = [("tier", "days", "bytes per operation", "size", "per month")]
-    rows += [
-        (t.tier, f"{t.days:g}", f"{t.bytes_an_operation:g}", size(t.size), dollars(t.dollars))
-        for t in tiers
-    ]
-    return aligned(rows)
 
 
 def dollars(value: float) -> str:

@@ -48,8 +48,19 @@ def test_requests_are_counted_by_the_segments() -> None:
 
 
 def test_the_batch_size_follows_the_rate() -> None:
-    """Higher rates use the sizes measured with more operations per log entry."""
-    assert [batch_at(rate, read_audit_sizes()).batch for rate in (1, 8_000, 66_667)] == [1, 10, 100]
+    """An entry has 100 bytes of its own, and each of its operations 49."""
+    sizes = [replace(HUNDRED, batch=1, node_bytes=149), HUNDRED]
+
+    found = [batch_at(rate, sizes) for rate in (1, 4_000, 500_000)]
+
+    assert [one.batch for one in found] == [1, 4, 100]
+    assert [one.node_bytes for one in found] == pytest.approx([149, 74, 50])
+
+
+def test_records_of_http_callers_are_larger() -> None:
+    native, http = read_audit_sizes(), read_audit_sizes(via_http=True)
+
+    assert all(a.node_bytes < b.node_bytes for a, b in zip(native, http, strict=True))
 
 
 def test_the_command_prints_sizes_and_the_total() -> None:

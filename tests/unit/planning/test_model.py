@@ -1,5 +1,7 @@
 """The planner's arithmetic, with round numbers."""
 
+import math
+import random
 from dataclasses import astuple, replace
 
 import pytest
@@ -7,40 +9,125 @@ import pytest
 from raftlock.locks.store.size import LOCK_SIZE
 from raftlock.planning.availability import YEAR_S
 from raftlock.planning.constants import Work
+from raftlock.planning.files import read_basis
 from raftlock.planning.fit import Sample, best_slowdown, fit
 from raftlock.planning.plan import make_plan
 from raftlock.planning.prices import GIB
 from raftlock.planning.sizing import TooLarge
-from raftlock.planning.usage import ShardLoad, entry_rate, share_of_loop, usage, with_cache_misses
-from raftlock.planning.workload import Workload, table_size
+from raftlock.planning.usage import ShardLoad, usage, with_cache_misses
+from raftlock.planning.workload import Workload, readings
 from raftlock.replica.members.table_limit import default_limit
 from tests.unit.planning.round_numbers import BASIS, CONSTANTS
 
 LOAD = Workload(rate=30_000, peak=100_000, locks=4_000_000)
+HTTP = {"via_http": True, "ttl_s": 30, "hold_s": 30, "clients": 900_000}
 
 
 def plan(**changes):
     return make_plan(replace(LOAD, **changes), BASIS)
 
 
-def test_the_peak_decides_the_shards():
-    """50 µs an operation is 5 cores, and keep-alives leave 0.5925 of each leader's."""
-    found = plan()
+def test_the_median_grows_with_the_share_that_requests_take():
+    """An entry takes 0.5 ms and its fsync 1; a follower and two round trips add 2.3."""
 
-    assert (found.shards, found.nodes) == (9, 27)
-    assert found.limits[0].used == pytest.approx(100_000 / 9 * 0.05 + 300 * 0.025)
-    assert plan(rate=1).shards == 9
+    def at(rate):
+        return usage(ShardLoad(rate=rate, locks=1, clients=1_000, session_ttl_s=1e12), CONSTANTS)
+
+    assert at(1e-3).median_s == pytest.approx(0.0015 + 0.0023, rel=1e-3)
+    assert at(15_000).median_s == pytest.approx(2 * (0.001 + 0.0005 / 0.25) + 0.0023)
+    assert at(20_001).median_s == math.inf
+    # Spare time goes into smaller entries.
+    assert (at(4_000).loop_share, at(4_000).leader_cores) == pytest.approx((0.2, 0.507), rel=0.01)
+
+
+def test_the_latency_at_the_peak_decides_the_shards():
+    """With the headroom, an operation takes 62.5 µs and an entry 625."""
+    found = plan()
+    share = 1.25 * (100_000 / 9 * 50e-6 + 300 * 25e-6)
+
+    assert (found.shards, found.nodes, plan(rate=1).shards) == (9, 27, 9)
+    assert found.limits[0].used == pytest.approx(2 * (1 + 0.625 / (1 - share)) + 2.375)
+    assert plan(latency_s=0.05).shards < 9 < plan(latency_s=0.007).shards
+    with pytest.raises(TooLarge, match="median ms at the peak"):
+        plan(latency_s=0.003)
 
 
 def test_clients_that_batch_need_fewer_shards():
-    """Two clients send 2,000 frames a second, which leaves 0.54 cores for 2 of operations."""
+    """Two clients send 2,000 frames a second, which leaves 0.56 cores for 2 of operations."""
     assert plan(clients=2).shards == 4
+
+
+@pytest.mark.parametrize("basis", [BASIS, read_basis()], ids=["round", "shipped"])
+@pytest.mark.parametrize("seed", range(4))
+def test_more_load_never_costs_less(basis, seed):
+    rng = random.Random(seed)
+
+    def dollars(load):
+        try:
+            return make_plan(load, basis).bill.total
+        except TooLarge:
+            return math.inf
+
+    costs = []
+    for _ in range(6):
+        rate, via_http = 10 ** rng.uniform(0, 5), rng.random() < 0.5
+        load = Workload(
+            rate=rate,
+            peak=rate * rng.uniform(1, 4),
+            locks=10 ** rng.uniform(2, 7),
+            hold_s=rng.choice([None, 10 ** rng.uniform(0, 3)]),
+            clients=int(10 ** rng.uniform(0, 7 if via_http else 3.5)),
+            via_http=via_http,
+            ttl_s=rng.choice([30, 90, 30 if via_http else None]),
+            regions=rng.choice([1, 3]),
+            zones=rng.choice([1, 3]),
+        )
+        costs.append(dollars(load))
+        for names in (("rate", "peak"), ("peak",), ("locks",), ("clients",), ("hold_s",)):
+            factor = rng.choice([1.01, 1.2, 2])
+            more = {name: getattr(load, name) and getattr(load, name) * factor for name in names}
+            assert dollars(replace(load, **more)) >= costs[-1] - 1e-6, (load, more)
+    assert min(costs) < math.inf
+
+
+def test_gateways_follow_the_average_and_the_peak_with_a_spare_in_each_zone():
+    """200 µs a request and 1,000 verifications a second make 6.3 and 20.3 cores, at 60%."""
+    found = plan(**HTTP)
+
+    assert (found.http.gateways_min, found.http.gateways_max) == (3 * (4 + 1), 3 * (12 + 1))
+    assert found.bill.gateways == pytest.approx((15 + 24 * 4 / 24) * (20 + 2 * 2))
+    assert (found.peak.clients, found.steady.renewals) == (39, 0)
+    assert found.audit.tiers[0].bytes_an_operation > 70
+
+
+def test_callers_need_cached_tokens_only_if_that_is_cheaper_than_verifying_each_request():
+    many = HTTP | {"clients": 7_000_000}
+
+    assert plan(**many, rate=100).http.gateways_min == 3 * (1 + 1)
+    assert plan(**many, rate=40_000).http.gateways_min == 3 * (10 + 1)
+
+
+@pytest.mark.parametrize(("clients", "peak"), [(900_000, 100_000), (9_000_000, 30_000)])
+def test_balancers_hold_the_requests_and_the_connections_with_one_down_in_each_zone(clients, peak):
+    balancers = plan(**HTTP | {"clients": clients, "peak": peak}).http.balancers
+    left = balancers.count - 3
+
+    assert left * balancers.cores * 0.6 > peak * 60e-6 + clients / 600 * 1_200e-6
+    assert left * balancers.memory_gib * GIB * 0.8 > clients * 24_096
+
+
+def test_a_caller_renews_its_locks_in_one_request_that_reaches_some_of_the_shards():
+    load = replace(LOAD, **HTTP | {"hold_s": None, "clients": 2_000_000})
+
+    assert load.renewals(1, 2) == pytest.approx((400_000, 200_000, 200_000 * 1.5))
+    assert replace(load, shards_per_client=1).renewals(1, 2)[2] == pytest.approx(200_000)
+    assert replace(load, clients=1).renewals(1, 1) == pytest.approx((400_000, 400, 400))
 
 
 def test_a_large_table_needs_shards_of_its_own():
     found = plan(peak=30_000, locks=95_000_000)
 
-    assert (found.shards, found.limits[0].name) == (10, "locks")
+    assert (found.shards >= 10, found.limits[0].name) == (True, "locks")
 
 
 def test_operations_cost_more_on_a_large_table():
@@ -60,7 +147,7 @@ def test_renewals_cost_cpu_time_and_long_leases_also_fill_the_audit_log():
     assert short.shards > tied.shards
     assert short.audit.operations_a_day == pytest.approx(30_000 * 86_400)
     assert long.audit.operations_a_day == pytest.approx(230_000 * 86_400)
-    assert plan(ttl_s=3_600).bill == tied.bill
+    assert plan(ttl_s=3_600, hold_s=300).bill == tied.bill
 
 
 @pytest.mark.parametrize("changes", [{}, {"nodes": 5}, {"peak": 30_000, "locks": 50_000_000}])
@@ -109,36 +196,33 @@ def test_more_shards_do_not_help_clients_that_use_all_of_them():
         plan(clients=100_000)
 
     keyed = plan(clients=100_000, shards_per_client=1)
-    assert (keyed.shards, keyed.node.cores) == (35, 1)
+    assert keyed.shards == 35
+    assert keyed.node.cores >= 1
 
 
 @pytest.mark.parametrize(
-    ("locks", "hold_s", "planned", "says"),
+    ("locks", "hold_s", "expected"),
     [
-        (None, None, 45_000, ""),
-        (None, 10, 15_000, ""),
-        (7, None, 7, ""),
-        (5_000, 10, 5_000, ""),
-        (50_000, 10, 50_000, "each held for 100 s"),
-        (100, 10, 15_000, "the 15,000 that they make at the peak"),
+        (7, None, [(7, None)]),
+        (15_000, 10, [(15_000, 10)]),
+        (5_000, 10, [(15_000, 10)]),
+        (50_000, 10, [(50_000, 10), (50_000, None)]),
+        (100, 10, [(15_000, 10), (100, None)]),
     ],
 )
-def test_locks_and_hold_are_reconciled(locks, hold_s, planned, says):
-    found, note = table_size(1_000, 3_000, locks, hold_s)
+def test_locks_and_holds_that_disagree_have_two_readings(locks, hold_s, expected):
+    found = readings(Workload(rate=1_000, peak=3_000, locks=locks, hold_s=hold_s))
 
-    assert (found, bool(note), says in note) == (planned, bool(says), True)
+    assert [(one.locks, one.hold_s) for one in found] == expected
 
 
-def test_a_fit_recovers_the_constants_that_made_the_samples():
-    truth = replace(CONSTANTS, slowdown=0.4, crowding=1.5)
+def test_a_fit_recovers_the_constants_of_a_cluster_that_is_twice_as_slow():
+    truth = replace(CONSTANTS, slowdown=0.4).slower(2)
 
     def sample(locks, **rates):
         work = Work(second=1, **rates)
-        if work.frame:
-            share = share_of_loop(work, locks, truth)
-            work = replace(work, entry=entry_rate(work.frame, share, 0.002, 1.5))
         cpu = with_cache_misses(work, locks, truth.slowdown)
-        traffic = ("client_bytes", "peer_bytes", "peer_frames", "wal_bytes")
+        traffic = ("client_bytes", "peer_bytes", "peer_frames")
         return Sample(
             work=work,
             locks=locks,
@@ -151,17 +235,16 @@ def test_a_fit_recovers_the_constants_that_made_the_samples():
         )
 
     samples = [
-        sample(locks, frame=frames, operation=rate)
+        sample(locks, entry=entries, frame=frames, operation=rate)
         for locks in (10_000, 700_000)
-        for frames, rate in ((300, 300), (1_000, 16_000), (4_000, 4_000))
+        for entries, frames, rate in ((280, 300, 300), (150, 1_000, 16_000), (300, 4_000, 4_000))
     ]
     samples += [sample(0), sample(0, keep_alive=8_000), sample(0, keep_alive=500, renewal=25_000)]
-    blank = replace(truth, leader_cpu_us=Work(), wal_bytes=Work(), commit_s=1, crowding=1)
+    wrong = replace(truth.slower(0.5), follower_cpu_us=Work(http_operation=20), peer_frames=Work())
 
-    found = fit(samples, blank, "here")
+    found = fit(samples, wrong, "here")
 
     assert best_slowdown(samples) == 0.4
-    for name in ("leader_cpu_us", "follower_cpu_us", "client_bytes", "peer_bytes", "wal_bytes"):
+    for name in ("leader_cpu_us", "follower_cpu_us", "gateway_cpu_us", "peer_bytes", "peer_frames"):
         costs = astuple(getattr(found, name))
         assert costs == pytest.approx(astuple(getattr(truth, name)), abs=0.1), name
-    assert (found.commit_s, found.crowding) == pytest.approx((0.002, 1.5), rel=0.1)

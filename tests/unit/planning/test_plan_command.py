@@ -1,6 +1,8 @@
 """`raftlock plan` as a user runs it, with round constants."""
 
 import json
+import re
+from dataclasses import replace
 from pathlib import Path
 
 import jsonschema
@@ -14,6 +16,7 @@ from tests.unit.planning.round_numbers import CONSTANTS
 
 CHART = Path(__file__).parents[3] / "deploy" / "helm" / "raftlock"
 LOAD = ("--ops-per-second", "30k", "--peak", "100k", "--locks", "4M")
+HTTP = ("--via", "http", "--clients", "2M", "--hold", "30s", "--regions", "3")
 OLD_PRICES = (
     "node_gb_month = 0.16\nwarm_gb_month = 0\ncold_gb_month = 0\nput_1000 = 0\nmove_1000 = 0\n"
 )
@@ -79,6 +82,8 @@ def test_numbers_are_read_as_people_type_them(plan, typed):
         *((("--locks", bad), "is not a whole number above 0") for bad in ("1,5", "1.5", "0", "-1", "inf", "k", "", "1e999", "5x")),
         (("--peak", "3"), "it is a rate too, not a factor"),
         (("--hold", "soon"), "is not a duration"),
+        (("--latency", "10"), "is too long"),
+        (("--via", "http", "--session-ttl", "60"), "does not apply to --via http"),
         (("--layout", "global", "--regions", "2"), "at least 3 --regions"),
         (("--layout", "global", "--regions", "3", "--zones", "1"), "--zones does not apply"),
         (("--retention", f"cold={'9' * 400}y"), "at most 100y"),
@@ -105,23 +110,45 @@ def test_a_load_that_no_set_can_carry_is_refused(plan, tmp_path):
     assert "even with 64 shards" in json.loads(result.stdout)["error"]
 
 
-def test_many_clients_get_a_plan_with_its_condition_and_the_other_ways(plan):
-    found = values(plan(*LOAD, "--clients", "2M", "--json"))
-    flags = "--shards-per-client 1 --session-ttl 300"
-    ways = {way["flags"]: way for way in found["ways_to_connect"]}
-    asked = values(plan(*LOAD, "--clients", "2M", *flags.split(), "--json"))
-
-    assert flags in found["notes"][0]
-    assert "even with 64 shards" in ways[""]["error"]
-    assert (ways[flags]["shards"], ways["--clients 1000"]["shards"]) == (found["shards"], 9)
-    assert (asked["dollars_per_month"], asked["notes"]) == (found["dollars_per_month"], [])
-
-
-def test_an_option_that_was_set_is_never_overridden(plan):
-    result = plan(*LOAD, "--clients", "2M", "--session-ttl", "10s")
+def test_many_native_clients_do_not_fit_and_are_pointed_to_http(plan):
+    result = plan(*LOAD, "--clients", "2M")
 
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "each client uses one placement key, and sessions last 300 s" in result.stderr
+    assert "try --via http" in result.stderr
+
+
+def test_locks_and_holds_that_disagree_are_planned_side_by_side(plan):
+    first, text = values(plan(*LOAD, *HTTP, "--json")), plan(*LOAD, *HTTP).stdout
+    second = first["other_reading"]
+    alone = values(plan(*LOAD, *HTTP[:4], *HTTP[6:], "--json"))
+    rows = [re.split(r"\s{2,}", line.strip()) for line in text.splitlines()]
+
+    assert ["if locks are held for 30 s", "if 4,000,000 locks are held"] in rows
+    assert [
+        "locks",
+        "450,000, with room for 4,000,000",
+        "4,000,000, with room for 4,000,000",
+    ] in rows
+    assert ["renewals", "0/s", "400,000/s in 200,000 requests/s"] in rows
+    assert ["per month", *(f"${one['dollars_per_month']:,.0f}" for one in (first, second))] in rows
+    assert (alone["dollars"], alone["other_reading"]) == (second["dollars"], None)
+
+
+def test_a_second_reading_that_does_not_fit_is_reported(plan):
+    found = values(
+        plan("--ops-per-second", 50, "--locks", "100M", "--hold", 30, "--ttl", 5, "--json")
+    )
+
+    assert found["other_reading"] is None
+    assert "does not fit if 100,000,000 locks are held" in found["notes"][1]
+
+
+def test_a_constants_file_overrides_only_what_it_states(tmp_path):
+    file = tmp_path / "some.toml"
+    file.write_text("crowding = 1.5\n[wal_bytes]\nentry = 2\n[assumed]\nfsync_s = 0.004\n")
+    shipped = read_constants()
+
+    assert read_constants(file) == replace(shipped, assumed=replace(shipped.assumed, fsync_s=0.004))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
@@ -155,7 +182,8 @@ def test_constants_survive_saving_and_damage_is_named(plan, tmp_path):
         (),
         ("--regions", 3),
         ("--regions", 3, "--layout", "global"),
-        ("--clients", "2M", "--zones", 1),
+        ("--clients", "2M", "--zones", 1, "--shards-per-client", 1, "--session-ttl", 300),
+        HTTP,
     ],
 )
 def test_the_values_fit_the_chart(plan, tmp_path, words):
@@ -164,9 +192,13 @@ def test_the_values_fit_the_chart(plan, tmp_path, words):
     merged = yaml.safe_load((CHART / "values.yaml").read_text())
     merged["image"]["repository"] = "raftlock"
     for key, value in ours.items():
+        if key == "gateway":
+            counts = [value["autoscaling"][f"{end}Replicas"] * 3 for end in ("min", "max")]
+            assert counts == [found["http"]["gateways_min"], found["http"]["gateways_max"]]
         merged[key] = merged[key] | value if isinstance(value, dict) else value
 
     jsonschema.validate(merged, json.loads((CHART / "values.schema.json").read_text()))
+    assert ours.get("gateway", {}).get("enabled", False) == (words == HTTP)
     assert ours["shards"] * found["sets"] == found["shards"]
     assert ours["resources"]["limits"]["memory"] == f"{found['node']['memory_bytes'] >> 20}Mi"
     assert ours["config"].get("connections_max", 20_000) > found["shard"]["peak"]["clients"]

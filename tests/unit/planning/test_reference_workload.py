@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from raftlock.planning.audit import Measured, Retention, estimate
-from raftlock.planning.constants import Memory, Work
+from raftlock.planning.constants import Work
 from raftlock.planning.prices import gb_a_month
 from raftlock.planning.sizing import Machines
 from raftlock.planning.usage import usage
@@ -23,7 +23,9 @@ REFERENCE = replace(
     CONSTANTS,
     leader_cpu_us=Work(operation=1_000),
     client_bytes=Work(operation=450 + 200),
-    memory=Memory(base=0, lock=250, lease=0, session=0, connection=0, tls=0),
+    memory=replace(
+        CONSTANTS.memory, base=0, lock=250, session=0, connection=0, tls=0, node_gateway=0
+    ),
 )
 
 
@@ -46,7 +48,12 @@ def test_locks_and_their_memory():
 
 
 def test_bandwidth():
-    steady, peak = used(RATE).client_bytes, used(LOAD.peak).client_bytes
+    def payload(rate):
+        # The reference counts no packet headers.
+        bare = used(rate, replace(REFERENCE, client_bytes=Work()))
+        return used(rate).client_bytes - bare.client_bytes
+
+    steady, peak = payload(RATE), payload(LOAD.peak)
 
     assert (steady, steady * 8, peak * 8) == pytest.approx((43.3e6, 347e6, 1_041e6), rel=0.002)
     assert gb_a_month(steady) == pytest.approx(112_000, rel=0.005)

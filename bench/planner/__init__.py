@@ -1,0 +1,1 @@
+"""The measurements behind the constants of `raftlock plan`."""
