@@ -9,7 +9,7 @@ from raftlock.planning.constants import Amounts, Constants, Work
 from raftlock.planning.usage import as_leader, with_cache_misses
 
 SWEEPS = 2_000
-SMALL = 10
+SMALL = 25
 """Operations in an entry. Larger entries compress better, which a plan cannot count on."""
 SLOWDOWNS = tuple(step / 20 for step in range(31))
 
