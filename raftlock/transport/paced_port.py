@@ -1,4 +1,4 @@
-"""A listener for TLS or proxied connections. It accepts one per loop iteration, so a burst causes no stall."""
+"""A listener for TLS or proxied connections. It accepts few in each loop iteration, so a burst causes no stall."""
 
 import asyncio
 import contextlib
@@ -32,14 +32,17 @@ class PacedPort:
         refused: Callable[[str, str], None],
         *,
         handshakes_max: int,
+        accepts_max: int = 1,
         proxies: Networks = NOBODY,
         bad_header: Callable[[str, str], None] | None = None,
     ) -> None:
         """`refused` is called with the address and the reason of each failed handshake.
 
-        At most `handshakes_max` run at once. Other connections wait in the listen backlog. Those from
-        `proxies` may begin with a PROXY protocol header, and `bad_header` is told of invalid ones.
+        At most `handshakes_max` run at once, and `accepts_max` begin in one iteration. Other connections
+        wait in the listen backlog. Those from `proxies` may begin with a PROXY protocol header, and
+        `bad_header` is told of invalid ones.
         """
+        self._accepts_max = accepts_max
         self._proxies = proxies
         self._bad_header = bad_header or refused
         self._context = context
@@ -69,15 +72,21 @@ class PacedPort:
         loop = asyncio.get_running_loop()
         with listener:
             while True:
-                await self._handshake_slots.acquire()
-                try:
-                    caller, _ = await loop.sock_accept(listener)
-                except OSError:
-                    self._handshake_slots.release()
-                    await asyncio.sleep(ACCEPT_RETRY_S)
-                    continue
-                self._begin(self._handshake(caller))
-                await asyncio.sleep(0)
+                pause_s = 0.0
+                for accepted in range(self._accepts_max):
+                    await self._handshake_slots.acquire()
+                    try:
+                        # uvloop's `sock_accept` always waits for the next iteration.
+                        caller, _ = (
+                            listener.accept() if accepted else await loop.sock_accept(listener)
+                        )
+                    except OSError as error:
+                        self._handshake_slots.release()
+                        pause_s = 0 if isinstance(error, BlockingIOError) else ACCEPT_RETRY_S
+                        break
+                    caller.setblocking(False)
+                    self._begin(self._handshake(caller))
+                await asyncio.sleep(pause_s)
 
     async def _handshake(self, caller: socket.socket) -> None:
         address = "unknown"

@@ -42,6 +42,9 @@ log = logging.getLogger("raftlock.gateway")
 
 GC_THRESHOLD = 20_000
 """Allocations between collections of the youngest generation. Most requests are over by then."""
+ACCEPTS_MAX = 16
+"""Connections in one iteration of the event loop. A busy worker's iterations are long, and a balancer
+opens a connection for each request that finds none idle."""
 RELOAD_EVERY_S = 1.0
 FINISH_TIMEOUT_S = 3.0
 """How long a stopping worker lets requests finish. One that it cuts off has an unknown outcome."""
@@ -183,6 +186,7 @@ class Worker:
             refused=lambda address, why: port.refused(address, "tls", why),
             proxies=Networks.parse(self._order.trusted_proxies),
             bad_header=lambda address, why: port.refused(address, "proxy_header", why),
+            accepts_max=ACCEPTS_MAX,
         )
         self._listeners.append(listener)
 

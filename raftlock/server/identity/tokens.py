@@ -29,15 +29,17 @@ class Budget(NamedTuple):
     """Verified tokens that are remembered, at about 400 bytes each."""
     slice_s: float
     """The time spent on verification in one iteration of the event loop."""
+    slice_max_s: float
+    """Up to this, a slice may last as long as the rest of the iteration. Otherwise a busy loop would starve new tokens."""
     invalid_share: float
     """The share of the event loop's time that tokens which are not accepted can take."""
 
 
-ON_A_NODE = Budget(cached_max=65_536, slice_s=0.002, invalid_share=0.1)
+ON_A_NODE = Budget(cached_max=65_536, slice_s=0.002, slice_max_s=0.002, invalid_share=0.1)
 """For a node and its own gateway, which take their CPU time and memory from the lock table."""
-ON_A_GATEWAY = Budget(cached_max=300_000, slice_s=0.000_5, invalid_share=1.0)
+ON_A_GATEWAY = Budget(cached_max=300_000, slice_s=0.000_5, slice_max_s=0.05, invalid_share=1.0)
 """A separate gateway never rests, because valid tokens queue among the invalid ones. Each iteration
-also serves all requests that are ready, so verified callers lose only a short slice to a flood.
+also serves all requests that are ready, so a flood gets at most half of a busy gateway.
 """
 
 
@@ -163,12 +165,13 @@ class Tokens:
         # One slice of invalid tokens is free, so that a single one delays nobody.
         rest_s = self._rested_s - self._clock() - self._budget.slice_s / self._budget.invalid_share
         if rest_s > 0:
-            self._working = self._loop.call_later(rest_s, self._work)
+            self._working = self._loop.call_later(rest_s, self._work, self._clock() + rest_s)
         else:
-            self._working = self._loop.call_soon(self._work)
+            self._working = self._loop.call_soon(self._work, self._clock())
 
-    def _work(self) -> None:
-        until_s = self._clock() + self._budget.slice_s
+    def _work(self, scheduled_s: float) -> None:
+        budget, now_s = self._budget, self._clock()
+        until_s = now_s + min(max(budget.slice_s, now_s - scheduled_s), budget.slice_max_s)
         while self._queues:
             host, queue = next(iter(self._queues.items()))
             self._queues.move_to_end(host)

@@ -111,6 +111,7 @@ async def serve_on(
     refused: Callable[[str, str], None],
     proxies: Networks = NOBODY,
     bad_header: Callable[[str, str], None] | None = None,
+    accepts_max: int = 1,
 ) -> Listener:
     """Accept connections on sockets that are bound.
 
@@ -127,6 +128,7 @@ async def serve_on(
         incoming,
         refused,
         handshakes_max=handshakes_max(file_limit()),
+        accepts_max=accepts_max,
         proxies=proxies,
         bad_header=bad_header,
     )

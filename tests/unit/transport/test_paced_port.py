@@ -6,12 +6,13 @@ import hashlib
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import uvloop
 
 from raftlock.transport import paced_port
 from raftlock.transport.connections import Connection
@@ -75,6 +76,33 @@ async def opened(folder: Path, *, handshakes_max: int = 100) -> AsyncIterator[Op
     finally:
         port.close()
         await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("accepts_max", [1, 4])
+def test_an_iteration_accepts_a_bounded_number_of_connections(accepts_max: int) -> None:
+    accepted: list[int] = []
+
+    def context() -> None:
+        accepted[-1] += 1
+        raise OSError("no handshake is needed")
+
+    async def main() -> None:
+        port = PacedPort(
+            context, asyncio.Protocol, lambda *_: None, handshakes_max=99, accepts_max=accepts_max
+        )
+        port.listen([listener], backlog=100)
+        while sum(accepted) < 10:
+            accepted.append(0)
+            await asyncio.sleep(0)
+        port.close()
+
+    with ExitStack() as stack:
+        listener = socket.create_server((HOST, 0))
+        for _ in range(10):
+            stack.enter_context(socket.create_connection(listener.getsockname()))
+        uvloop.run(main())
+
+    assert max(accepted) == accepts_max
 
 
 async def test_final_message_arrives_despite_unread_input(tmp_path: Path) -> None:

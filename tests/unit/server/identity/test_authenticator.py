@@ -156,7 +156,9 @@ async def test_only_a_node_rests_between_invalid_tokens(gateway, monkeypatch, bu
     monkeypatch.setattr(Verifier, "verify", verify_slowly)
     gateway._tokens._budget = budget
     with monkeypatch.context() as patch:
-        patch.setattr(loop, "call_later", lambda _, work: pauses.append(1) or loop.call_soon(work))
+        patch.setattr(
+            loop, "call_later", lambda _, *work: pauses.append(1) or loop.call_soon(*work)
+        )
         flood = [gateway.start(f"a.b.{n}") for n in range(20)]
         valid, iterations = gateway.start(ONE.token()), 0
         while not valid.done():
@@ -166,6 +168,28 @@ async def test_only_a_node_rests_between_invalid_tokens(gateway, monkeypatch, bu
     assert (valid.result().principal, bool(pauses)) == ("jwt:api:ann", rests)
     assert iterations > len(flood), "other callers are served after each slice"
     assert {await reason_of(task) for task in flood} == {"token_malformed"}
+
+
+@pytest.mark.parametrize(("budget", "most"), [(tokens.ON_A_NODE, 2), (tokens.ON_A_GATEWAY, 16)])
+async def test_a_busy_gateway_gives_new_tokens_half_of_its_time(gateway, monkeypatch, budget, most):
+    """Each token takes about a millisecond, and other callers take sixteen in each iteration."""
+
+    def verify_slowly(*arguments):
+        gateway.now_s += 1 / 1_000 + 1e-9
+        verified[-1] += 1
+        return verify(*arguments)
+
+    await gateway.start(ONE.token())
+    verify, verified = Verifier.verify, []
+    monkeypatch.setattr(Verifier, "verify", verify_slowly)
+    gateway._tokens._budget = budget
+    callers = [gateway.start(ONE.token(f"caller-{n}")) for n in range(40)]
+    while not all(caller.done() for caller in callers):
+        gateway.now_s += 16 / 1_000
+        verified.append(0)
+        await asyncio.sleep(0)
+
+    assert (max(verified), sum(verified)) == (most, 40)
 
 
 async def test_a_cancelled_verification_disturbs_no_other(gateway):
