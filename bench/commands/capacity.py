@@ -1,9 +1,9 @@
 """Measures the constants of `raftlock plan`, on the servers of `http-load` with one gateway.
 
 The tier that is measured has a core to itself, and everything else shares the others. Short trials
-take turns, and each is scaled by the yardstick on that core. The constants are for the lower quartile
-of all yardsticks, which is this machine while its host is quiet. One trial runs unpinned, and tells
-`accuracy` what sharing the cores adds. It takes about four minutes.
+take turns, and each is scaled by the yardstick on that core. Trials leave the core idle in between,
+which slows it down, so the constants are for the best yardstick of a core that is kept busy. One trial
+runs unpinned, and tells `accuracy` what sharing the cores adds. It takes about four minutes.
 
 Failover times, and the memory of sessions, connections and leases, come from the stored results of
 `failover`, `clients` and `scale`.
@@ -18,7 +18,7 @@ import time
 from collections import defaultdict
 from dataclasses import dataclass, fields, is_dataclass, replace
 from pathlib import Path
-from statistics import fmean, quantiles
+from statistics import fmean
 from typing import Any
 
 import uvloop
@@ -95,7 +95,7 @@ def run(options: argparse.Namespace) -> int:
             slices, memory = uvloop.run(measure(tiers, cores, options))
         except LoadFailed as error:
             raise BenchError(str(error)) from error
-    constants, sharing = calibrated(slices, memory)
+    constants, sharing = calibrated(slices, memory, min(yardstick_ms() for _ in range(100)))
     text = constants_toml(constants, "python -m bench capacity --write")
     print(f"{text}\nOn shared cores, the same work took {sharing:.2f} times the CPU time.")
     if options.write:
@@ -196,10 +196,10 @@ def mean(values: list[Any]) -> Any:
     return type(first)(**{f.name: mean([getattr(one, f.name) for one in values]) for f in fields(first)})  # type: ignore[misc]  # fmt: skip
 
 
-def calibrated(slices: Slices, memory: dict[str, float]) -> tuple[Constants, float]:
-    """Return the constants, and the factor by which shared cores exceed their CPU times."""
-    yardsticks = [one.yardstick_ms for role in slices.values() for trial in role.values() for one in trial]  # fmt: skip
-    quiet_ms = quantiles(yardsticks)[0]
+def calibrated(
+    slices: Slices, memory: dict[str, float], quiet_ms: float
+) -> tuple[Constants, float]:
+    """Return the constants for this yardstick, and the factor by which shared cores exceed their CPU times."""
     means = {role: [mean(each).at(quiet_ms) for each in trials.values()] for role, trials in slices.items()}  # fmt: skip
     small, large, followers = ([one.shard for one in means[role]] for role in ("leader", *LARGE, "followers"))  # fmt: skip
     known = replace(read_constants(), slowdown=best_slowdown(small + large))
