@@ -76,9 +76,10 @@ class Parser[M: Message]:
         return b""
 
     def close(self) -> None:
-        """Let go of the requests."""
+        """Let go of the requests, and of what refers back to the connection and the parser."""
         self.waiting.clear()
         self.reading = None
+        del self._httptools, self._make
 
     def _fail(self, why: str) -> None:
         if (message := self.reading) is None:

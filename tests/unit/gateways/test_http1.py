@@ -5,6 +5,7 @@ import contextlib
 import errno
 import gc
 import re
+import weakref
 from collections import Counter
 from types import SimpleNamespace
 
@@ -330,6 +331,23 @@ def test_a_silent_host_is_counted():
             port.connect().protocol.connection_lost(lost)
 
         assert (len(port.guards), port.refused) == (0, {"silent": 1})
+
+    run(main)
+
+
+def test_a_closed_connection_is_freed_without_the_collector():
+    """With TLS it holds about 50 KiB, and an idle worker seldom collects."""
+
+    async def main():
+        guard = Port().connect(post(b"a")).protocol
+        await asyncio.sleep(1)
+        connection = weakref.ref(guard.inner)
+        with contextlib.ExitStack() as stack:
+            gc.disable()
+            stack.callback(gc.enable)
+            guard.connection_lost(None)
+            await asyncio.sleep(1)
+            assert connection() is None
 
     run(main)
 
