@@ -43,5 +43,6 @@ def stale_pages() -> dict[Path, str]:
     for module in pkgutil.iter_modules(__path__):
         if not module.name.startswith("_"):
             sections |= importlib.import_module(f"{__name__}.{module.name}").sections()
-    pages = {path: path.read_text(encoding="utf-8") for path in sorted(DOCS.glob("*.md"))}
+    paths = [DOCS.parent / "README.md", *sorted(DOCS.glob("*.md"))]
+    pages = {path: path.read_text(encoding="utf-8") for path in paths}
     return {path: new for path, old in pages.items() if (new := filled(old, sections)) != old}

@@ -1,83 +1,148 @@
-"""The figures of docs/performance.md, from the result files in bench/results."""
+"""The figures of docs/performance.md and the README, from the results of `python -m bench page`."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Mapping
 
 from docs.generate import table
-from docs.generate._results import SHORT, Result, figure, read_result
+from docs.generate._results import Result, figure, machine, read_result
 
-SYSTEMS = ("raftlock", "etcd")
-CLOSED_LOOPS = (
-    ("pipelined", "Pipelined", "operations_per_second", " ops/s"),
-    ("closed_1000", "1,000 connections", "operations_per_second", " ops/s"),
-    ("closed_64", "64 connections", "operations_per_second", " ops/s"),
-    ("closed_1", "One request at a time, median", "p50_ms", " ms"),
-)
-TURNOVERS = {"turnover-1m": "a million", "turnover-10m": "ten million"}
-INTERFACES = (
-    ("http-512", "HTTP acquires with JWTs, 512 connections", "/s"),
-    ("http", "The same, 64 connections", "/s"),
-    ("tasks", "`AsyncClient`, 200 tasks", " locks/s"),
-    ("threads", "`Client`, 16 threads", " locks/s"),
-    ("javascript-tasks", "JavaScript, 200 tasks", " locks/s"),
-    ("mutex-64", "etcd's Go client, 64 clients", " locks/s"),
-    ("handover", "Handovers of one lock, 64 contenders", "/s"),
-    ("command", "`raftlock lock x -- true`", " ms"),
-)
+PARTS = ("compare", "interfaces", "failover", "turnover", "turnover-large")
+NAMES = {"raftlock": "raftlock", "etcd": "etcd", "redis": "Redis", "zookeeper": "ZooKeeper"}
+RATE = "operations_per_second"
+CLOSED_LOOPS = {
+    "pipelined": ("Pipelined acquires and releases", RATE, " ops/s"),
+    "closed_1000": ("1,000 connections", RATE, " ops/s"),
+    "closed_64": ("64 connections", RATE, " ops/s"),
+    "closed_1": ("One request at a time, median", "p50_ms", " ms"),
+}
+INTERFACES = {
+    "http-512": ("HTTP acquires with JWTs, 512 connections", "/s"),
+    "http": ("The same, 64 connections", "/s"),
+    "tasks": ("`AsyncClient`, 200 tasks", " locks/s"),
+    "threads": ("`Client`, 16 threads", " locks/s"),
+    "javascript-tasks": ("JavaScript, 200 tasks", " locks/s"),
+    "mutex-64": ("etcd's Go client, 64 clients", " locks/s"),
+    "handover": ("Handovers of one lock among 64 `AsyncClient`s", "/s"),
+    "javascript-handover": ("The same in JavaScript", "/s"),
+    "command": ("`raftlock lock x -- true`", " ms"),
+}
 FAULTS = {"kill": "`kill -9` of the leader", "cut": "the leader is partitioned"}
 
-
-def _row(label: str, values: Sequence[float], unit: str, run: Result, command: str) -> list[str]:
-    """Return a row from raftlock's value, and etcd's if it was measured."""
-    ours, etcd, *_ = [*(figure(value) + unit for value in values), ""]
-    return [label, ours, etcd, f"`{command}` ({figure(run['machine']['yardstick_ms'])} ms)"]
+type Row = tuple[str, Mapping[str, str]]
+"""A label, and a cell for each system that was measured."""
 
 
-def _rows() -> Iterator[list[str]]:
-    run = read_result("throughput")
-    for workload, label, key, unit in CLOSED_LOOPS:
-        systems = run["results"]["latency"][workload]
-        yield _row(label, [systems[name][key] for name in SYSTEMS], unit, run, "compare")
-
-    for name, size in TURNOVERS.items():
-        run = read_result(name)
-        rate = _turnover(run, "operations_per_second")
-        yield _row(f"Pipelined, with {size} locks held", [rate], " ops/s", run, "turnover")
-
-    runs = map(read_result, ("interfaces", "handover", "gateway"))
-    rows = {row["name"]: (row, run) for run in runs for row in run["results"]["rows"]}
-    for name, label, unit in INTERFACES:
-        row, run = rows[name]
-        ours, *others = row["sides"]
-        sides = [ours, *(side for side in others if "etcd" in side)]
-        values = [row["sides"][side][row["figure"]] for side in sides]
-        yield _row(label, values, unit, run, "interfaces")
-
-    run = read_result("failover")
-    for fault, label in FAULTS.items():
-        gaps = [run["results"]["systems"][name][fault]["gap_median_ms"] for name in SYSTEMS]
-        yield _row(f"Median gap after {label}", gaps, " ms", run, "failover")
+def _cells(systems: Mapping[str, Result], key: str, unit: str) -> dict[str, str]:
+    return {system: figure(one[key]) + unit for system, one in systems.items()}
 
 
-def _turnover(run: Result, key: str) -> float:
-    """Return a figure of the working tree's side of a paired run."""
-    return float(run["results"]["figures"]["turnover"][key]["here"])
+def _table(rows: Iterable[Row], *others: str) -> str:
+    systems = ("raftlock", *others)
+    lines = [[label, *(cells.get(s, "not measured") for s in systems)] for label, cells in rows]
+    return table(("Workload", *(NAMES[system] for system in systems)), lines)
 
 
-def _memory() -> str:
-    small, large = map(read_result, TURNOVERS)
-    scale = read_result("scale")["results"] | read_result("scale-renewed")["results"]
-    renewed, waiters = (scale[kind]["1000000"]["peak_rss_bytes"] for kind in ("renewed", "waiters"))
+def _closed_loops(run: Result) -> dict[str, Row]:
+    return {
+        name: (label, _cells(run["results"]["latency"][name], key, unit))
+        for name, (label, key, unit) in CLOSED_LOOPS.items()
+    }
+
+
+def _interface(row: Result) -> Row:
+    label, unit = INTERFACES[row["name"]]
+    (_, ours), *others = row["sides"].items()
+    sides = [ours, *(side for name, side in others if "etcd" in name)]
+    return label, _cells(dict(zip(("raftlock", "etcd"), sides, strict=False)), row["figure"], unit)
+
+
+def _http_costs(rows: Mapping[str, Result]) -> str:
+    http = rows["http-512"]["sides"]["raftlock"]
     return (
-        f"Under `turnover`, a node's RSS peaked at {figure(_turnover(small, 'peak_mb'))} MB with a million locks, and at "
-        f"{figure(_turnover(large, 'peak_mb'))} MB with ten million. At that size, its event loop stalled for at most "
-        f"{figure(_turnover(large, 'longest_stall_ms'))} ms, and a killed follower caught up in {figure(_turnover(large, 'restart_s'))} s. "
-        f"In `scale`, which has short names, a million leases that were being renewed took {figure(renewed / 1e6)} MB, "
-        f"and a million waiters {figure(waiters / 1e6)} MB."
+        f"With 512 connections, an HTTP request takes {figure(http['gateway_us'])} µs of CPU time in the gateway and "
+        f"{figure(http['leader_us'])} µs in the leader. With an `Idempotency-Key` the rate is {rows['http-keyed-512']['ratio']:.2f} times "
+        f"as high. TLS with an API key gives {rows['tls-http']['ratio']:.2f} times the rate of plain HTTP on 64 connections, handshakes included."
+    )
+
+
+def _turnover(run: Result) -> Row:
+    label = f"Pipelined, with {run['options']['locks']:,} locks held"
+    return label, _cells(run["results"], RATE, " ops/s")
+
+
+def _turnovers(*runs: Result) -> str:
+    figures = {RATE: "", "p50_ms": " ms", "peak_mb": " MB"}
+    rows = [
+        [NAMES[system], f"{one['locks']:,}", *(figure(one[k]) + u for k, u in figures.items())]
+        for run in runs
+        for system, one in run["results"].items()
+    ]
+    large = runs[-1]["results"]["raftlock"]
+    return (
+        table(("System", "Locks held", "Ops/s", "Median", "Peak RSS of a node"), rows)
+        + f"\n\nWith {large['locks']:,} locks, no event loop stalled for more than {figure(large['longest_stall_ms'])} ms."
+    )
+
+
+def _outages(run: Result) -> list[Row]:
+    systems = run["results"]["systems"]
+    return [
+        (
+            f"Median outage after {label}",
+            _cells({s: one[fault] for s, one in systems.items()}, "gap_median_ms", " ms"),
+        )
+        for fault, label in FAULTS.items()
+    ]
+
+
+def _distinct(values: Iterable[str]) -> str:
+    """Name each value once. A part that was repeated elsewhere must not go unnoticed."""
+    return " and ".join(dict.fromkeys(values))
+
+
+def _setup(runs: Mapping[str, Result]) -> str:
+    compare = runs["compare"]["results"]
+    peers = compare["systems"] | runs["turnover"]["results"]
+    versions = [f"{NAMES[s]} {one['version'].partition(',')[0]}" for s, one in peers.items() if s != "raftlock"]  # fmt: skip
+    return (
+        f"All figures are of commit {_distinct(f'`{run["commit"]}`' for run in runs.values())}, on "
+        f"**{_distinct(map(machine, runs.values()))}** with Python {_distinct(run['machine']['python'] for run in runs.values())}. "
+        f"An fsync took {figure(compare['floor']['fdatasync_ms'])} ms and a round trip {figure(compare['floor']['round_trip_ms'])} ms. "
+        f"The other systems are {', '.join(versions[:-1])} and {versions[-1]}."
+    )
+
+
+def _durations(runs: Mapping[str, Result]) -> str:
+    compare, interfaces, failover, small, large = (runs[part]["options"] for part in PARTS)
+    return (
+        f"Closed loops are medians of {compare['rounds']} rounds of {compare['seconds']:g} s, and interfaces of up to {interfaces['rounds']} rounds. "
+        f"The long-held load is one run of {small['seconds']:g} s, or {large['seconds']:g} s on the larger table. "
+        f"Each fault is injected {failover['kills']} times."
     )
 
 
 def sections() -> dict[str, str]:
     """Return the figures by section name."""
-    header = ("Workload", "raftlock", "etcd 3.5", "Benchmark (yardstick)")
-    is_quick = read_result("interfaces")["options"]["quick"]
-    return {"figures": SHORT * is_quick + table(header, _rows()), "memory": _memory()}
+    runs = {part: read_result(f"page/{part}") for part in PARTS}
+    closed = _closed_loops(runs["compare"])
+    interfaces = {row["name"]: row for row in runs["interfaces"]["results"]["rows"]}
+    outages = _outages(runs["failover"])
+    label, large = _turnover(runs["turnover-large"])
+    peak_gb = figure(runs["turnover-large"]["results"]["raftlock"]["peak_mb"] / 1e3)
+    headlines = [
+        closed["pipelined"],
+        _turnover(runs["turnover"]),
+        (label, {"raftlock": f"{large['raftlock']}, in {peak_gb} GB per node"}),
+        closed["closed_1"],
+        _interface(interfaces["http-512"]),
+        *outages,
+    ]
+    return {
+        "headlines": f"Measured with three nodes and the load generator sharing {machine(runs['compare'])}, "
+        f"with fsync and the audit log on.\n\n{_table(headlines, 'etcd')}",
+        "setup": f"{_setup(runs)} {_durations(runs)}",
+        "closed-loops": _table(closed.values(), "etcd", "redis"),
+        "turnover": _turnovers(runs["turnover"], runs["turnover-large"]),
+        "interfaces": _table((_interface(interfaces[name]) for name in INTERFACES), "etcd")
+        + f"\n\n{_http_costs(interfaces)}",
+        "failover": _table(outages, "etcd"),
+    }

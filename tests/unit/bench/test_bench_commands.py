@@ -239,7 +239,7 @@ def test_the_audit_estimate_uses_the_sizes_that_audit_bytes_measures(tmp_path: P
 
 
 def test_the_plots_show_the_saved_results(tmp_path: Path) -> None:
-    files = [ROOT / f"bench/results/{name}.json" for name in ("throughput", "failover")]
+    files = [ROOT / f"bench/results/page/{name}.json" for name in ("compare", "failover")]
     compare, failover = (json.loads(file.read_text())["results"] for file in files)
     rate = compare["curve"]["raftlock"][-1]["operations_per_second"]
     gap_ms = failover["systems"]["etcd"]["kill"]["gap_median_ms"]
