@@ -94,6 +94,21 @@ def _outages(run: Result) -> list[Row]:
     ]
 
 
+def _http_load(run: Result, with_kills: Result) -> str:
+    results, failed = run["results"], with_kills["results"]["errors"]
+    rows = [
+        [name.title(), figure(one["rate"]), *(f"{figure(one['latency'][k])} ms" for k in ("p50_ms", "p99_ms"))]
+        for name, one in results["phases"].items()
+        if name != "warm-up"
+    ]  # fmt: skip
+    return (
+        table(("Phase", "Ops/s", "Median", "p99"), rows)
+        + f"\n\nThis is {results['share']:.1%} of the load for {run['options']['seconds']:g} s on {machine(run)}, with "
+        f"{len(results['elections'])} elections and {sum(results['errors'].values())} failed requests. Killing a gateway and a leader "
+        f"(`--kill`) cost {len(with_kills['results']['violations'])} locks, and {sum(failed.values())} of the requests failed."
+    )
+
+
 def _distinct(values: Iterable[str]) -> str:
     """Name each value once. A part that was repeated elsewhere must not go unnoticed."""
     return " and ".join(dict.fromkeys(values))
@@ -144,5 +159,6 @@ def sections() -> dict[str, str]:
         "turnover": _turnovers(runs["turnover"], runs["turnover-large"]),
         "interfaces": _table((_interface(interfaces[name]) for name in INTERFACES), "etcd")
         + f"\n\n{_http_costs(interfaces)}",
+        "http-load": _http_load(read_result("http-load"), read_result("http-load-kills")),
         "failover": _table(outages, "etcd"),
     }
