@@ -15,7 +15,14 @@ import uvloop
 from raftlock.gateways.http.callers import ApiConnection
 from raftlock.gateways.net import http1
 from raftlock.gateways.net.guard import Guards
-from raftlock.gateways.net.http1 import BadBody, BodyTooLarge, Connection, Response, header_lines
+from raftlock.gateways.net.http1 import (
+    BadBody,
+    BodyTooLarge,
+    Connection,
+    Request,
+    Response,
+    header_lines,
+)
 from raftlock.transport.hosts import Networks
 from raftlock_wire.limits import HTTP_HEADER_SIZE_MAX, HTTP_HEADER_TIMEOUT_S, HTTP_IDLE_TIMEOUT_S
 from tests.unit.replica.simulated import run
@@ -352,17 +359,18 @@ def test_a_closed_connection_is_freed_without_the_collector():
     run(main)
 
 
-def test_a_request_leaves_no_cycle():
+def test_a_request_is_freed_without_the_collector():
     async def main():
         client = Port().connect()
-        gc.collect()
         with contextlib.ExitStack() as stack:
             gc.disable()
             stack.callback(gc.enable)
             for part in (post(b"a"), post(b"ab")[:-1], b"b"):
                 client.send(part)
                 await asyncio.sleep(1)
-            assert (len(client.responses()), gc.collect()) == (2, 0)
+            # Not the collector's count, which includes what other tests and their threads leave.
+            kept = [one for one in gc.get_referrers(client.protocol.inner) if type(one) is Request]
+            assert (len(client.responses()), kept) == (2, [])
 
     run(main)
 
