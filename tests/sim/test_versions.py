@@ -64,12 +64,13 @@ class Upgrade:
         return [n.replica.table.version if n.replica else 0 for n in self.nodes.values()]
 
     def same_state(self) -> bool:
-        """Return whether all nodes that applied the same index hold the same, two of them at least."""
-        digests: dict[int, set[bytes]] = {}
-        tables = [n.replica.table for n in self.nodes.values() if n.replica is not None]
-        for table in tables:
-            digests.setdefault(table.applied_index, set()).add(table.digest())
-        return len(digests) < len(tables) and all(len(found) == 1 for found in digests.values())
+        """Run until all nodes have applied the same index, and return whether their states are equal."""
+        for _ in range(2_000):
+            tables = [n.replica.table for n in self.nodes.values() if n.replica is not None]
+            if len({table.applied_index for table in tables}) == 1:
+                return len({table.digest() for table in tables}) == 1
+            self.run(0.001)
+        raise AssertionError("the nodes never reached the same index")
 
     def lines(self, node: SimNode) -> list[str]:
         """Return what the trace says of a node's ends."""
