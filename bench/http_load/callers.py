@@ -156,7 +156,7 @@ class Callers:
 
     def _release(self, hold: Hold, due_s: float, *, may_be_released: bool = False) -> None:
         def then(body: Any, outcome: str, _sent_s: float, received_s: float) -> None:
-            if not outcome and not body["released"] and not may_be_released:
+            if not outcome and body["released"] is False and not may_be_released:
                 hold.denied_s = min(hold.denied_s, received_s)
             elif outcome not in ("", REFUSED) and received_s < hold.deadline_s:
                 unsure = may_be_released or outcome != NOT_TAKEN

@@ -11,6 +11,7 @@ from raftlock.client.core.retry import Call
 from raftlock.client.errors import RaftlockError
 from raftlock_wire import answers, quotas
 from raftlock_wire.answers import Answer, Forcing
+from raftlock_wire.messages import Op
 from raftlock_wire.reading import read_answer
 from raftlock_wire.shards import explained
 from raftlock_wire.status import Status
@@ -292,6 +293,22 @@ def early_failure(call: Call, answer: Answer, now_us: int) -> Refused | NotServe
 def may_have_effect(call: Call, answer: Answer) -> bool:
     """Return whether a refusal concerns only the last attempt, while an earlier one may still take effect (R4)."""
     return not answer.final and call.attempts > call.refused_attempts + 1
+
+
+class MaybeReleased(answers.NotHeld, kw_only=True):
+    """A repeated RELEASE found its grant gone, which an attempt without an answer may have caused."""
+
+
+def outcome_of(call: Call, answer: Answer) -> Answer | NotServed:
+    """Return what the last attempt's refusal says about the whole call."""
+    if may_have_effect(call, answer):
+        return NotServed(unknown=True, why=refusal_of(answer).why)
+    if isinstance(answer, answers.NotHeld) and call.attempts > call.refused_attempts + 1:
+        if call.code == Op.FORCE_RELEASE:
+            return NotServed(unknown=True, why="the lock has ended, perhaps by this request")
+        if call.code == Op.RELEASE and not isinstance(answer, answers.ForcedOut):
+            return MaybeReleased(id=answer.id, token=answer.token)
+    return answer
 
 
 def not_held(answer: answers.NotHeld) -> NotHeld:

@@ -119,10 +119,8 @@ class LinkSession(ClientSession):
                 call.refused_attempts += all(one.status != Status.UNKNOWN for one in answer.items)
                 return False
             if not must_retry(answer):
-                if answer.status != Status.OK and errors.may_have_effect(call, answer):
-                    reply(NotServed(unknown=True, why=errors.refusal_of(answer).why), sent_us)
-                else:
-                    reply(answer, sent_us)
+                is_ok = answer.status == Status.OK
+                reply(answer if is_ok else errors.outcome_of(call, answer), sent_us)
             elif not is_patient and (failure := errors.early_failure(call, answer, self.now_us)):
                 reply(failure if isinstance(failure, NotServed) else answer, sent_us)
             else:

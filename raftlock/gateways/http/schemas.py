@@ -254,8 +254,8 @@ SCHEMAS: dict[str, Any] = {
         {
             "success": {"const": True},
             "released": {
-                "type": "boolean",
-                "description": "False if the token no longer held the lock.",
+                "type": ["boolean", "null"],
+                "description": "False if the token no longer held the lock. Null if a failover hid whether this request ended it.",
             },
             "forcing": _FORCING,
         },

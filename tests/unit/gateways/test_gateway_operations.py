@@ -99,6 +99,12 @@ async def test_a_token_that_no_longer_holds_is_a_result():
     assert (await perform("release", NOT_HELD)).status == Status.NOT_HELD
     assert (await perform("check", NOT_HELD)).token == 77
     assert await perform("force_release", NOT_HELD) == (TOKEN, False)
+    assert (await perform("check", UNKNOWN, NOT_HELD)).token == 77
+
+
+@simulated
+async def test_a_repeated_force_release_does_not_claim_that_it_changed_nothing():
+    assert (await failure(perform("force_release", UNKNOWN, NOT_HELD))).unknown
 
 
 @pytest.mark.parametrize(

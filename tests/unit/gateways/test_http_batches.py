@@ -24,6 +24,7 @@ from tests.unit.gateways.rig import (
     FORBIDDEN,
     NO_QUORUM,
     OK,
+    UNKNOWN,
     Gateway,
     ScriptedNode,
     failure,
@@ -216,3 +217,21 @@ def test_an_invalid_element_is_named(given, field):
         bodies.grants({"locks": given})
 
     assert (refused.value.status, refused.value.extra["field"]) == (400, field)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "forcing", "released"),
+    [
+        (NO_QUORUM, (), False),
+        (UNKNOWN, (), None),
+        (None, (), None),
+        (UNKNOWN, [(7, "me", "ops", "10.0.0.1:1", "stuck", 1)], False),
+    ],
+)
+@simulated
+async def test_a_repeated_release_does_not_claim_that_the_lock_was_lost(earlier, forcing, released):
+    gateway = Gateway(ScriptedNode(release=[earlier, (Status.NOT_HELD, True, 0, *forcing)]))
+
+    [result] = await post(gateway, "release", A)
+
+    assert result["released"] is released

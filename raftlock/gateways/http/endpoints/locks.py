@@ -10,7 +10,7 @@ from raftlock.gateways.callers import Caller
 from raftlock.gateways.cluster import batches, grants, reads
 from raftlock.gateways.cluster.shard import ShardClient
 from raftlock.gateways.core.acquire import Lease, Terms
-from raftlock.gateways.core.errors import NotServed, Overloaded, Refused
+from raftlock.gateways.core.errors import MaybeReleased, NotServed, Overloaded, Refused
 from raftlock.gateways.http import views
 from raftlock.gateways.http.callers import caller_of
 from raftlock.gateways.http.parsing import bodies, decoding, fields, queries
@@ -210,7 +210,8 @@ class LockHandlers:
 
 
 def _release_json(found: Answer) -> dict[str, Any]:
-    return {"success": True, "released": found.status == Status.OK, **views.if_forced(found)}
+    released = None if isinstance(found, MaybeReleased) else found.status == Status.OK
+    return {"success": True, "released": released, **views.if_forced(found)}
 
 
 def _resource_of(request: Request) -> str:
