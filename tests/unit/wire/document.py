@@ -77,8 +77,6 @@ class Document(NamedTuple):
 
     statuses: dict[int, Answer]
     requests: dict[int, Request]
-    elements: dict[int, int]
-    """How many elements a request has, by its code."""
     any_answers: tuple[Answer, ...]
     items: tuple[Answer, ...]
     info: tuple[Field, ...]
@@ -133,7 +131,6 @@ def read(text: str | None = None) -> Document:
             for r in tables["Statuses"][0]
         },
         requests=requests,
-        elements={int(r["code"]): int(r["elements"]) for r in tables["Requests"][0]},
         any_answers=tuple(map(_answer, tables["Statuses"][1])),
         items=tuple(
             Answer(_name(r["item"]), frozenset(), tuple(_names(r["elements"])))

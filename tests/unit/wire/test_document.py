@@ -67,6 +67,33 @@ INTERNAL = {
     *(name for name in vars(limits) if name.startswith(("HTTP_", "KEY_", "KEYS_", "KEYED_"))),
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
+IN_RANGES = {
+    "ADDRESS_SIZE_MAX",
+    "AUDIT_PAGE_MAX",
+    "AUTH_SIZE_MAX",
+    "CLAIMS_MAX",
+    "CLAIM_LIMIT_MAX",
+    "CLUSTER_ID_SIZE_MAX",
+    "CURSOR_SIZE_MAX",
+    "INCARNATION_SIZE_MAX",
+    "LIST_PAGE_MAX",
+    "METADATA_SIZE_MAX",
+    "NODE_ID_MAX",
+    "NONCE_SIZE",
+    "NUMBER_MAX",
+    "OPERATION_SIZE_MAX",
+    "OWNER_SIZE_MAX",
+    "REASON_SIZE_MAX",
+    "RENEW_ITEMS_MAX",
+    "RESOURCE_SIZE_MAX",
+    "SESSION_TTL_MS_MAX",
+    "SESSION_TTL_MS_MIN",
+    "SETTING_SIZE_MAX",
+    "TTL_MS_MAX",
+    "TTL_MS_MIN",
+    "WAIT_MS_MAX",
+}
+"""Limits that the document gives as the range of a field."""
 
 
 def _names(codes: dict[int, Any]) -> dict[int, str]:
@@ -89,10 +116,9 @@ def test_codes_are_those_of_the_code() -> None:
 
 
 def test_a_request_has_the_elements_that_its_section_lists() -> None:
-    """The overview, the sections and the checks agree on how long each request is."""
+    """The sections and the checks agree on how long each request is."""
     checked = {int(code): 2 + len(fields) for code, fields in FIELDS.items()}
 
-    assert DOCUMENT.elements == checked
     needed = {
         r.code: 2 + sum(not field.optional for field in r.fields)
         for r in DOCUMENT.requests.values()
@@ -100,12 +126,24 @@ def test_a_request_has_the_elements_that_its_section_lists() -> None:
     assert needed == checked
 
 
+def test_the_overview_lists_every_request() -> None:
+    """The table of how requests are served links to each section."""
+    overview = doc.PATH.read_text().partition("\n## Requests\n")[2].partition("\n### ")[0]
+
+    assert [r.name for r in REQUESTS.values() if f"[{r.name}](" not in overview] == []
+
+
 def test_limits_are_those_of_the_code() -> None:
     """Each limit has its value in the document, or is none of a client's business."""
     known = {name: value for name, value in vars(limits).items() if name.isupper()}
 
-    assert DOCUMENT.limits == {n: v for n, v in known.items() if n not in INTERNAL}
+    assert DOCUMENT.limits == {n: v for n, v in known.items() if n not in INTERNAL | IN_RANGES}
     assert set(known) >= INTERNAL
+    fields = [field for request in REQUESTS.values() for field in request.fields]
+    ends = {
+        end for field in (*fields, *DOCUMENT.claim_info) for span in field.ranges for end in span
+    }
+    assert {name for name in IN_RANGES if known[name] not in ends} == set()
 
 
 def test_small_enumerations_have_the_range_of_the_document() -> None:
