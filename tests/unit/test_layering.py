@@ -113,6 +113,7 @@ PURE = [
     "raftlock/locks",
     "raftlock/replica",
     "raftlock/client/core",
+    "raftlock/client/health.py",
     "raftlock/gateways/core",
     "raftlock/storage",
     "raftlock/audit/segments",

@@ -2,6 +2,7 @@
 
 from raftlock.cli.shards.option import named
 from raftlock.cli.shards.survey import ShardNodes, Survey, statuses_in
+from raftlock.client.health import NOT_JOINED
 
 
 def why_absent(found: Survey, shard: ShardNodes) -> str:
@@ -13,7 +14,7 @@ def why_absent(found: Survey, shard: ShardNodes) -> str:
         return ""
     # A replacement publishes its addresses when it joins.
     if shard.statuses or not (shard.addresses or found.is_proxied or found.waiting_for(number)):
-        return "it has not joined the set yet: it does so once it has a leader that can reach the other shards' peer ports"
+        return NOT_JOINED
     if waiting := found.waiting_for(number):
         at = next(iter(waiting))
         return (

@@ -214,7 +214,7 @@ async def test_a_node_that_is_cut_off_or_silent_says_so(page, tmp_path):
 
         site.kill(others[0])
         await expect(page.locator(f"#node-{others[0]}")).to_contain_text("Not responding")
-        await expect(page.locator("#notices")).to_contain_text("One more failure")
+        await expect(page.locator("#notices")).to_contain_text("one more failure")
 
         site.signal(others[1], signal.SIGSTOP)
         await page.goto(f"{site.http(leader)}/?lock=kept")

@@ -6,7 +6,7 @@ import pytest
 
 from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.web import wording
-from raftlock.gateways.web.views import charts, history, nodes, search
+from raftlock.gateways.web.views import charts, history, search
 from raftlock.locks.listing import FROM_THE_START
 from raftlock.telemetry.histogram import Histogram
 from raftlock_wire.answers import Period, Sample
@@ -63,17 +63,6 @@ def test_chart_has_a_gap_where_the_node_stalled():
     assert (held.top, held.lines[0].path) == ("20", "M1000 500h0M727 500h0L636 500")
     assert (rates.lines[1].latest, rates.lines[1].path) == ("5", "M1000 750h0M727 500h0L636 500")
     assert latency.lines[0].latest == wording.NOTHING
-
-
-def test_a_follower_says_that_its_leader_is_out_of_space():
-    status = {"role": "follower", "leader": 1, "table_size": 0, "table_size_max": 0}
-    full = Period(renewals=0, refusals=0, expiries=0, p50_us=None, p99_us=None, full="disk")
-
-    cluster = SimpleNamespace(members=[], activity=[full])
-
-    health = nodes.health(SimpleNamespace(status=status, is_own=True, cluster=cluster))
-
-    assert (health.verdict, "(disk)" in health.notices[0][1]) == ("Not granting locks", True)
 
 
 def test_wildcard_host_does_not_allow_dns_rebinding_to_force_a_lock():

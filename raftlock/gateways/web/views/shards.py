@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftlock.gateways.web.views.nodes import Health, Tone, health
+from raftlock.client.health import Tone
+from raftlock.gateways.web.views.nodes import Health, health
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.limits import ACTIVITY_PERIOD_S
 

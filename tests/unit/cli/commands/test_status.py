@@ -5,23 +5,17 @@ import json
 import socket
 
 import pytest
-from click import unstyle
 from click.testing import CliRunner, Result
 
-from raftlock.cli.commands.cluster.status import table
 from raftlock.cli.errors import MAJORITY_HINT, explain_failure, hint
 from raftlock.cli.main import main
 from raftlock.cli.shards import survey
-from raftlock.client import NodeStatus
+from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.net.connection import CLOSED
 from raftlock.client.net.reconnect import NO_LEADER
 from tests.unit.cli.fake_nodes import NO_CLUSTER, answering, refusal
 
-FOLLOWER = {
-    "id": 1, "address": "a-node-with-a-long-name.locks.example.org:7401", "role": "follower", "term": 7,
-    "commit_index": 12, "applied_index": 12, "healthy": True, "problem": None, "full": "", "refuses_ms": 0,
-    "cluster_id": "c",
-}  # fmt: skip
+FOLLOWER = {"role": "follower", "commit_index": 12, "applied_index": 12}
 
 
 def raftlock(*arguments: str, env: dict[str, str] | None = None) -> Result:
@@ -59,21 +53,11 @@ def test_a_row_says_why_a_node_does_not_answer(answer: bytes | None, says: str) 
     assert values["nodes"][0]["problem"] == says
 
 
-def test_status_suggests_adding_a_node_that_has_no_cluster() -> None:
+def test_status_suggests_adding_a_node_that_has_no_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member whose disk was emptied looks like that: bootstrapped, it would be a second cluster."""
-    fields = (
-        "address",
-        "role",
-        "term",
-        "commit_index",
-        "applied_index",
-        "full",
-        "refuses_ms",
-        "cluster_id",
-    )
-    lost = {**dict.fromkeys(fields), "id": None, "healthy": False, "problem": NO_CLUSTER}
+    result = status_of(monkeypatch, {}, Unavailable(NO_CLUSTER))
 
-    assert unstyle(table([FOLLOWER, lost])).endswith("no cluster yet: raftlock members add")
+    assert result.stdout.splitlines()[2].endswith("no cluster yet: raftlock members add")
 
 
 def test_connection_reset_is_reported_like_a_close() -> None:
@@ -140,30 +124,29 @@ def test_healthcheck_says_the_address_once() -> None:
     )
 
 
-def test_columns_are_apart_however_long_an_address_is() -> None:
+def test_columns_are_apart_however_long_an_address_is(monkeypatch: pytest.MonkeyPatch) -> None:
     """A long name widens its column."""
-    row = FOLLOWER
-    lines = unstyle(table([row, {**row, "address": "b:1"}])).splitlines()
+    long = "a-node-with-a-long-name.locks.example.org:7401"
+    lines = status_of(monkeypatch, {**FOLLOWER, "address": long}, FOLLOWER).stdout.splitlines()
 
-    assert lines[1].split() == ["1", row["address"], "follower", "7", "12", "12", "ok"]
-    full = unstyle(
-        table([{**row, "full": "disk"}, {**row, "role": "leader", "full": "audit"}])
-    ).splitlines()
-    assert full[1].endswith("  out of space (disk)")
-    assert full[2].endswith("  out of space (audit), refusing new locks")
-    restored = unstyle(table([{**row, "refuses_ms": 5_400_000}])).splitlines()
-    assert restored[1].endswith("  no new locks for another 5400 s (restore)")
-    assert len({line.index("follower") for line in lines[1:]} | {lines[0].index("role")}) == 1
+    assert lines[1].split() == ["1", long, "follower", "7", "12", "12", "ok"]
+    assert len({line.index("follower") for line in lines[1:3]} | {lines[0].index("role")}) == 1
 
 
 @pytest.mark.parametrize(
-    ("applied", "says"), [(9_936, "ok"), (2_000, "catching up: 8,000 entries to apply")]
+    ("node", "says"),
+    [
+        ({**FOLLOWER, "full": "disk"}, "out of space (disk)"),
+        ({"full": "audit"}, "out of space (audit), refusing new locks"),
+        ({"refuses_ms": 5_400_000}, "no new locks for another 5400 s (restore)"),
+        ({"commit_index": 10_000, "applied_index": 9_936}, "ok"),
+        ({"commit_index": 10_000, "applied_index": 2_000}, "catching up: 8,000 entries to apply"),
+    ],
 )
-def test_a_node_that_still_applies_its_log_is_not_ok(applied: int, says: str) -> None:
-    """Its commit index is the others' at once. Who restarted the next node then had seconds without service."""
-    row = {**FOLLOWER, "commit_index": 10_000, "applied_index": applied}
-
-    assert unstyle(table([row])).endswith(f"  {says}")
+def test_a_row_ends_in_the_health_of_its_node(
+    monkeypatch: pytest.MonkeyPatch, node: dict, says: str
+) -> None:
+    assert status_of(monkeypatch, node).stdout.splitlines()[1].endswith(f"  {says}")
 
 
 def test_a_removed_node_has_the_address_that_was_asked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -204,17 +187,12 @@ def test_a_follower_names_a_leader_that_was_not_asked(
     assert (result.exit_code, says in result.output) == (code, True)
 
 
-def test_nodes_of_two_clusters_are_told_apart() -> None:
+def test_nodes_of_two_clusters_are_told_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a recovery with an old node left running both have a leader, and each looks well by itself."""
-    row = {
-        "id": 1, "address": "a:1", "role": "leader", "term": 7, "commit_index": 12, "applied_index": 12,
-        "healthy": True, "problem": None, "full": "", "refuses_ms": 0, "cluster_id": "old",
-    }  # fmt: skip
-    other = {**row, "address": "b:1", "cluster_id": "new"}
-    silent = {**row, "id": None, "address": "c:1", "cluster_id": None}
+    old, new = {"address": "a:1", "cluster_id": "old"}, {"address": "b:1", "cluster_id": "new"}
 
-    assert len(table([row, row, silent]).splitlines()) == 4
-    assert unstyle(table([row, other, silent])).splitlines()[4] == (
+    assert len(status_of(monkeypatch, old, old, TimeoutError()).stdout.splitlines()) == 4
+    assert status_of(monkeypatch, old, new, TimeoutError()).stdout.splitlines()[4] == (
         "these nodes belong to 2 different clusters, which can each grant the same lock: a:1 in old; b:1 in new"
     )
 
@@ -257,16 +235,19 @@ def test_a_url_is_not_an_address(
     assert "write it without http" in result.stderr
 
 
-def status_of(monkeypatch: pytest.MonkeyPatch, *changes: dict) -> Result:
-    """Run `status` on one node for each of `changes`, which say how it differs from a healthy leader."""
+def status_of(monkeypatch: pytest.MonkeyPatch, *changes: dict | Exception) -> Result:
+    """Run `status` on one node for each of `changes`, which say how it differs from a healthy leader, or fails."""
     well = {
         "pid": 1, "role": "leader", "term": 7, "leader": 1, "commit_index": 0, "applied_index": 0, "healthy": True,
         "cluster_id": "c", "locks": 0, "waiters": 0, "sessions": 0, "voters": 3, "voters_up": 3,
     }  # fmt: skip
-    nodes = {f"n{i}:7401": {"id": i, **well, **one} for i, one in enumerate(changes, 1)}
+    nodes = {f"n{i}:7401": (i, one) for i, one in enumerate(changes, 1)}
 
     async def fetch(endpoint: str, **_: object) -> NodeStatus:
-        return NodeStatus(address=endpoint, **nodes[endpoint])
+        node_id, one = nodes[endpoint]
+        if isinstance(one, Exception):
+            raise one
+        return NodeStatus(**{"id": node_id, "address": endpoint, **well, **one})
 
     monkeypatch.setattr(survey, "fetch_status", fetch)
     return raftlock("status", "--endpoints", ",".join(nodes))
