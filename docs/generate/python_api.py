@@ -22,8 +22,16 @@ WIDTH = 100
 INTERNAL = "Internal:"
 FIRST = ("Client", "SyncLock", "AsyncClient", "Lock", "Claim", "FencingGuard")
 """The order of the main classes. Everything else follows alphabetically."""
-TWINS: dict[type, type] = {client.AsyncClient: client.Client, client.Lock: client.SyncLock}
+TWINS: dict[type, type] = {
+    client.AsyncClient: client.Client,
+    client.Lock: client.SyncLock,
+    client.Election: client.SyncElection,
+    client.Term: client.SyncTerm,
+    client.Watch: client.SyncWatch,
+}
 """An asyncio class lists by name only the members that are documented like its blocking twin's."""
+IN_INTRODUCTION = {"ValueError: An argument is invalid.", "reason: Recorded in the audit log."}
+"""Entries of `Args:` and `Raises:` that the page states once, for all methods."""
 SPELLED_OUT = {
     "environment.": "",
     "records.": "",
@@ -37,6 +45,7 @@ SPELLED_OUT = {
     "-> SyncHolding[SyncTerm]": "-> ContextManager[SyncTerm]",
     "-> Holding[Term]": "-> AsyncContextManager[Term]",
     "Unpack[ClientOptions]": "Any",
+    "Unpack[Options]": "Any",
     "builtins.": "",
     "-> SyncHolding": "-> ContextManager[SyncLock]",
     "-> Holding": "-> AsyncContextManager[Lock]",
@@ -56,7 +65,10 @@ def sections() -> dict[str, str]:
 def _class(cls: type) -> Iterator[str]:
     yield f"## {cls.__name__}"
     yield markdown(_doc(cls))
-    if dataclasses.is_dataclass(cls) or issubclass(cls, tuple):
+    if cls is client.NodeStatus:
+        names = ", ".join(f"`{field.name}`" for field in dataclasses.fields(cls))
+        yield f"Its fields are keys of [NODE_STATUS](../wire/PROTOCOL.md#node_status-15): {names}."
+    elif dataclasses.is_dataclass(cls) or issubclass(cls, tuple):
         yield _fields(cls)
     members = _members(cls)
     twin = _members(TWINS[cls]) if cls in TWINS else {}
@@ -118,7 +130,8 @@ def _doc(subject: Any) -> str:
 def _signature(name: str, member: Callable[..., Any]) -> str:
     signature = inspect.signature(member, annotation_format=Format.STRING)
     parameters = list(signature.parameters.values())[0 if inspect.ismethod(member) else 1 :]
-    if parameters and parameters[-1].annotation == "Unpack[Options]":
+    # The other methods that take these options refer to `Client.lock`.
+    if member is client.Client.lock:
         options = inspect.signature(terms, annotation_format=Format.STRING).parameters.values()
         parameters[-1:] = [each for each in options if each.kind is each.KEYWORD_ONLY]
     signature = signature.replace(parameters=parameters)
@@ -175,7 +188,7 @@ def markdown(docstring: str) -> str:
     parts = [_paragraph(paragraph) for paragraph in prose.split("\n\n")]
     if example:
         parts.append(f"```python\n{textwrap.dedent(example)}\n```")
-    return "\n\n".join(parts)
+    return "\n\n".join(filter(None, parts))
 
 
 def _paragraph(text: str) -> str:
@@ -183,6 +196,9 @@ def _paragraph(text: str) -> str:
     if title not in ("Args:", "Raises:"):
         return text
     entries = textwrap.dedent(body).replace("\n    ", " ").splitlines()
+    entries = [entry for entry in entries if entry not in IN_INTRODUCTION]
+    if not entries:
+        return ""
     items = [f"- `{name}`: {meaning}" for name, meaning in (e.split(": ", 1) for e in entries)]
     return "\n".join(["Arguments:" if title == "Args:" else title, "", *items])
 
