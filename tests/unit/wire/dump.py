@@ -1,5 +1,6 @@
 """Bytes explained: a small msgpack reader written from the document, and the lines of the example session."""
 
+import json
 from typing import Any, NamedTuple
 
 from tests.unit.wire.document import Document
@@ -72,7 +73,7 @@ def frame_lines(
         lines.append(_line(message.data, 2, f"array of {message.value}"))
         names = _names(document, direction, message, codes)
         for child, name in zip(message.children, names, strict=True):
-            lines += _value_lines(document, child, 3, name)
+            lines += _value_lines(child, name)
     return lines
 
 
@@ -82,9 +83,6 @@ def _names(document: Document, direction: str, message: Piece, codes: dict[int, 
         request = document.requests[first]
         codes[second] = first
         return [request.name, "id", *(field.name for field in request.fields)]
-    if first == 0:
-        event = document.events[second]
-        return ["event", event.status, *event.names]
     status = document.statuses[second].status
     answers = (*document.requests[codes[first]].answers, *document.any_answers)
     final = message.children[2].value
@@ -92,42 +90,9 @@ def _names(document: Document, direction: str, message: Piece, codes: dict[int, 
     return ["id", status, "final", *answer.names_of(len(message.children) - 3)]
 
 
-def _value_lines(document: Document, value: Piece, depth: int, name: str) -> list[str]:
-    if value.kind not in ("array", "map"):
-        shown = value.value
-        if value.kind == "nil":
-            shown = "nil"
-        elif value.kind == "bool":
-            shown = str(shown).lower()
-        elif value.kind == "text":
-            shown = f'"{shown}"'
-        elif value.kind == "bin":
-            shown = f"{len(shown)} bytes"
-        return _lines(value.data, depth, f"{name}: {shown}" if name else str(shown))
-    lines = _lines(value.data, depth, f"{name}: {value.kind} of {value.value}".lstrip(": "))
-    for position, child in enumerate(value.children):
-        inner = ""
-        if name == "item":
-            item = next(i for i in document.items if i.status == _status(document, value))
-            inner = (item.status, *item.names)[position]
-        elif name in _ELEMENTS:
-            inner = _ELEMENTS[name][position % len(_ELEMENTS[name])]
-        lines += _value_lines(document, child, depth + 1, inner)
-    return lines
-
-
-_ELEMENTS = {
-    "items": ("item",),
-    "leases": ("lease",),
-    "lease": ("resource", "token"),
-    "nodes": ("node",),
-    "node": ("node_id", "address"),
-}
-"""The names of what is in an array, over and over."""
-
-
-def _status(document: Document, item: Piece) -> str:
-    return document.statuses[item.children[0].value].status
+def _value_lines(value: Piece, name: str) -> list[str]:
+    shown = "nil" if value.kind == "nil" else json.dumps(value.value)
+    return _lines(value.data, 3, f"{name}: {shown}")
 
 
 def _line(data: bytes, depth: int, text: str) -> str:

@@ -330,5 +330,6 @@ def test_the_example_session_is_what_a_server_says() -> None:
     frames = tuple((direction, data) for _, direction, data in vectors.example_session())
     kept = tuple((v["direction"], bytes.fromhex(v["hex"])) for v in vectors.load("session"))
 
-    assert DOCUMENT.session == frames == kept
+    assert frames == kept
+    assert [f for f in DOCUMENT.session if f[1]] == [frames[n] for n in vectors.DUMPED]
     assert vectors.session_text(vectors.example_session()) in doc.PATH.read_text()

@@ -20,6 +20,10 @@ type Frame = tuple[str, str, bytes]
 """What it is, its direction, and its bytes."""
 
 
+DUMPED = (4, 5)
+"""The frames of the example session whose bytes the document explains."""
+
+
 def frame(payload: bytes) -> bytes:
     """Return a payload behind its length."""
     return len(payload).to_bytes(4, "big") + payload
@@ -212,12 +216,16 @@ def example_session() -> list[Frame]:
 
 
 def session_text(frames: list[Frame]) -> str:
-    """Return the example session as the document shows it."""
+    """Return the example session as the document shows it: payloads, and the acquire's bytes."""
     document = doc.read()
     codes: dict[int, int] = {}
     lines: list[str] = []
-    for title, direction, data in frames:
-        lines += ["", f"{direction} {title}", *frame_lines(document, direction, data, codes)]
+    for position, (title, direction, data) in enumerate(frames):
+        if direction == ">":
+            lines += ["", f"# {title}"]
+        lines.append(f"{direction} {json.dumps(to_json(unpack(data[4:])))}")
+        if position in DUMPED:
+            lines += frame_lines(document, direction, data, codes)
     return "\n".join(lines[1:]) + "\n"
 
 
