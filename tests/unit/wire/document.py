@@ -113,6 +113,10 @@ def read(text: str | None = None) -> Document:
     text = PATH.read_text() if text is None else text
     tables = _tables(text)
     fields = {f.name: f for f in map(_field, _one(tables, "Fields"))}
+    # These sections list only the elements in which they differ from another request.
+    for heading, base in (("ACQUIRE_CLAIMS (24)", "ACQUIRE (6)"), ("LINK (63)", "HELLO (1)")):
+        rows = {row["#"]: row for row in (*tables[base][0], *tables[heading][0])}
+        tables[heading][0] = list(rows.values())
     requests = {
         request.code: request
         for heading in tables

@@ -68,15 +68,20 @@ INTERNAL = {
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
 IN_RANGES = {
+    "ACTIVITY_PERIODS_MAX",
     "ADDRESS_SIZE_MAX",
     "AUDIT_PAGE_MAX",
     "AUTH_SIZE_MAX",
+    "BACKUP_PAGE_MAX",
     "CLAIMS_MAX",
     "CLAIM_LIMIT_MAX",
     "CLUSTER_ID_SIZE_MAX",
     "CURSOR_SIZE_MAX",
+    "CYCLE_WAITERS_MAX",
+    "FORCINGS_SHOWN_MAX",
     "INCARNATION_SIZE_MAX",
     "LIST_PAGE_MAX",
+    "MEMBERS_MAX",
     "METADATA_SIZE_MAX",
     "NODE_ID_MAX",
     "NONCE_SIZE",
@@ -92,6 +97,7 @@ IN_RANGES = {
     "TTL_MS_MAX",
     "TTL_MS_MIN",
     "WAIT_MS_MAX",
+    "WATCH_CHANGES_MAX",
 }
 """Limits that the document gives as the range of a field."""
 
@@ -140,9 +146,8 @@ def test_limits_are_those_of_the_code() -> None:
     assert DOCUMENT.limits == {n: v for n, v in known.items() if n not in INTERNAL | IN_RANGES}
     assert set(known) >= INTERNAL
     fields = [field for request in REQUESTS.values() for field in request.fields]
-    ends = {
-        end for field in (*fields, *DOCUMENT.claim_info) for span in field.ranges for end in span
-    }
+    fields += [*DOCUMENT.claim_info, *DOCUMENT.fields.values()]
+    ends = {end for field in fields for span in field.ranges for end in span}
     assert {name for name in IN_RANGES if known[name] not in ends} == set()
 
 
