@@ -124,10 +124,11 @@ class PageHandlers:
             return "search", {"search": await search.find(visit, visits, query)}
         details = await visit.details() if visit.status else None
         samples, peers = (details.samples, details.peers) if details else ((), ())
+        others = [] if query.get("shard") else [one for one in visits if one is not visit]
         values: dict[str, object] = {
             "set": shards.summary(visits),
             "health": nodes.health(visit, peers),
-            "contended": await self._contention.top(visit, details) if details else None,
+            "contended": await self._contention.top(visit, details, others) if details else None,
             "charts": charts.charts(visit.status.get("id", 0), samples, visit.cluster),
         }
         return "overview", values

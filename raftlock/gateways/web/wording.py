@@ -13,13 +13,15 @@ _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def text(value: str) -> Markup:
-    """Return a client's text, isolated from its surroundings, with invisible characters as escapes.
+    """Return a client's text, isolated from its surroundings, with invisible characters and spaces at its ends as escapes.
 
     Otherwise two names could look the same, or one could reverse the writing direction of the sentence around it.
     """
-    if value.isprintable():
+    if value.isprintable() and value == value.strip():
         return Markup('<bdi class="text">%s</bdi>') % value
     parts = [c if c.isprintable() else c.encode("unicode_escape").decode() for c in value]
+    for end in (0, -1):
+        parts[end] = parts[end].replace(" ", r"\x20")
     if sum(len(part) > 1 for part in parts) > ESCAPES_MARKED_MAX:
         return Markup('<bdi class="text escape">%s</bdi>') % "".join(parts)
     marked = (Markup('<span class="escape">%s</span>') % p if len(p) > 1 else p for p in parts)

@@ -103,7 +103,8 @@ class LongLog:
     async def read(self, visit, place, *, resource):
         self.left -= 1
         end = min(place[0] + 700, self.LAST + 1)
-        rows = [{"index": i, "operation": "release"} for i in self.indexes if place[0] <= i < end]
+        release = {"position": 0, "operation": "release", "status": "OK"}
+        rows = [{"index": i, "token": i, **release} for i in self.indexes if place[0] <= i < end]
         return SimpleNamespace(
             rows=rows,
             spans=[(place[0], end - 1)] if end > place[0] else [],

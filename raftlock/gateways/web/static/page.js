@@ -109,6 +109,13 @@ function show(page) {
   if (!focused.isConnected) (around?.isConnected ? around : byId("view")).focus({ preventScroll: true });
 }
 
+// A link to another page of a lock's holders, queue or history names the section in its query.
+function showPagedSection() {
+  const query = new URLSearchParams(location.search);
+  const id = ["holders", "queue", "history"].find((part) => query.has(part));
+  if (id) byId(id)?.scrollIntoView();
+}
+
 // Refreshing
 
 let shownAt = null;
@@ -140,7 +147,9 @@ async function refresh() {
     // A proxy answers for a node that is down with a page of its own.
     if (!LIVE_PARTS.every((id) => page.getElementById(id))) throw new Error(`HTTP ${response.status}`);
     if (response.status === 401) keep(null);
+    if (response.status === 401 || response.status === 403) dialog.close();
     show(page);
+    if (!shownAt) showPagedSection();
     shownAt = new Date();
     setUnreachable(false);
     if (byId("credential")) return byId("credential").focus();
@@ -170,7 +179,7 @@ let typing;
 
 function search() {
   clearTimeout(typing);
-  const query = new URLSearchParams({ view: "locks", by: byId("by").value, q: byId("q").value.trim() });
+  const query = new URLSearchParams({ view: "locks", by: byId("by").value, q: byId("q").value });
   history.replaceState(null, "", `?${query}`);
   refresh();
 }
@@ -202,6 +211,9 @@ function confirmForce(button) {
   dialog.showModal();
 }
 
+// A visitor whose credential was revoked must not leave the grant behind in the page.
+dialog.addEventListener("close", () => dialog.open || byId("force-grant").replaceChildren());
+
 async function force(form) {
   const [confirm, error, asked] = [byId("force-confirm"), byId("force-error"), grant];
   const reason = byId("reason").value.trim();
@@ -220,6 +232,7 @@ async function force(form) {
       body: JSON.stringify({ ...asked, reason, now }),
       signal: AbortSignal.timeout(ABANDON_MS),
     });
+    if (response.status === 401) dialog.close();
     const answer = await response.json();
     if (!response.ok) outcome = `${answer.title}: ${answer.detail}.`;
     else if (!answer.ended) [tone, outcome] = ["warn", `${token} no longer held the lock. Nothing was changed.`];

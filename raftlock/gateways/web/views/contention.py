@@ -2,8 +2,10 @@
 
 import time
 from collections import Counter, OrderedDict, deque
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftlock.gateways.cluster.router import together
 from raftlock.gateways.core.errors import NotServed
 from raftlock.gateways.web.views.audit_budget import AuditBudget, wall_us
 from raftlock.gateways.web.visit import Visit
@@ -24,14 +26,26 @@ FIRST_ENTRIES = 200
 """How far back a node begins that has not been running for RECENT_S."""
 
 
+class Contended(NamedTuple):
+    """One row."""
+
+    lock: LockSummary
+    shard: int
+    conflicts: int | None
+    """Its recent acquires that were refused or had to wait. None outside the shard in view."""
+
+
 class Ranking(NamedTuple):
     """The most contended locks that a visitor may read."""
 
-    rows: list[tuple[LockSummary, int]]
-    """Each with its recent acquires that were refused or had to wait."""
+    rows: list[Contended]
     is_sample: bool
     has_conflicts: bool
     """False without an audit log."""
+    is_of_set: bool
+    """Whether it has the queues of the other shards too."""
+    left_out: list[int]
+    """Those of them that did not report their queues."""
 
 
 class _Tail:
@@ -53,8 +67,8 @@ class Contention:
         self._tails: OrderedDict[tuple[str, str], _Tail] = OrderedDict()
         """By cluster ID and prefix."""
 
-    async def top(self, visit: Visit, details: Details) -> Ranking:
-        """Return the locks with the longest queues, and then with the most conflicts."""
+    async def top(self, visit: Visit, details: Details, others: Sequence[Visit]) -> Ranking:
+        """Return the locks with the longest queues, here and in the `others`, and then with the most conflicts here."""
         conflicts: Counter[str] = Counter()
         has_audit = visit.has_audit
         is_sample = details.sampled or len(visit.readable) > PREFIXES_MAX
@@ -68,13 +82,22 @@ class Contention:
                 len(tail.conflicts) == CONFLICTS_KEPT_MAX and tail.conflicts[0][0] > since_s
             )
         locks = {lock.resource: lock for lock in details.summaries}
-        if others := [name for name, _ in conflicts.most_common(SHOWN) if name not in locks]:
-            more = await visit.details([name for name in others if visit.may_read(name)])
+        if polled := [name for name, _ in conflicts.most_common(SHOWN) if name not in locks]:
+            more = await visit.details([name for name in polled if visit.may_read(name)])
             locks |= {lock.resource: lock for lock in more.summaries} if more else {}
             is_sample |= more is None
-        rows = [(lock, conflicts[name]) for name, lock in locks.items()]
-        rows.sort(key=lambda row: (-row[0].waiters, -row[1], row[0].resource))
-        return Ranking(rows[:SHOWN], is_sample, has_audit)
+        rows = [Contended(lock, visit.shard, conflicts[name]) for name, lock in locks.items()]
+        left_out = [one.shard for one in others if not one.status]
+        queued = [one for one in others if one.status.get("waiters")]
+        answers = await together([one.details() for one in queued])
+        for one, answer in zip(queued, answers, strict=True):
+            if answer is None:
+                left_out.append(one.shard)
+            else:
+                rows += [Contended(lock, one.shard, None) for lock in answer.summaries]
+                is_sample |= answer.sampled
+        rows.sort(key=lambda row: (-row.lock.waiters, -(row.conflicts or 0), row.lock.resource))
+        return Ranking(rows[:SHOWN], is_sample, has_audit, bool(others), sorted(left_out))
 
     async def _follow(self, visit: Visit, prefix: str, details: Details) -> _Tail:
         async with self._budget.lock:

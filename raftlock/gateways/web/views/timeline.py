@@ -1,15 +1,22 @@
-"""Lays out the holds and waits of one lock on a time axis."""
+"""Lays out the holds and waits of one lock on a time axis.
 
+Pages go by the place in the log at which a hold or a wait ended, so each is on exactly one. The first also has the present.
+"""
+
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftlock.audit.analysis import lock_history as ends
 from raftlock.audit.analysis.lock_history import Episode, Force, Holding, LockHistory, Waiting
 from raftlock.audit.query.rows import iso
 from raftlock.gateways.web.views.audit_budget import wall_us
-from raftlock.gateways.web.views.history import REFUSED, Row
+from raftlock.gateways.web.views.history import REFUSED, Place, Row, place_of
 from raftlock_wire.answers import Description, LockInfo
 
 SHOWN = 30
+"""Holds and waits that are over."""
+HOLDING_SHOWN = 10
+WAITING_SHOWN = 5
 _ENDS = {
     ends.RELEASED: ("Released", "plain"),
     ends.EXPIRED: ("Expired", "warn"),
@@ -49,7 +56,10 @@ class Timeline(NamedTuple):
     spans: list[Span]
     from_us: int
     to_us: int
-    is_cut: bool
+    earlier: Place | None
+    """Where the next page begins, if the rows have more than this one shows."""
+    holders_left_out: int
+    waiters_left_out: int
 
     def percent(self, at_us: int) -> str:
         """Return the position of a time on the axis."""
@@ -57,42 +67,67 @@ class Timeline(NamedTuple):
         return f"{min(1, max(0, share)):.2%}"
 
 
-def timeline(rows: list[Row], present: Description, now_us: int) -> Timeline:
-    """Combine the audit's rows with the present holders and waiters, who may be older than those, or newer."""
-    by_key = {_key(episode): episode for episode in LockHistory().episodes(rows)}
-    current = set()
-    for info in (*present.grants, *present.queue):
-        live = _episode_of(info)
-        current.add(_key(live))
-        known = by_key.setdefault(_key(live), live)
-        known.since = known.since or live.since
-    for row in rows:
-        if REFUSED in row and isinstance(
-            held := by_key.get(str(row.get("held_by_token"))), Holding
-        ):
-            held.refused = row[REFUSED]
-
-    def may_go_on(episode: Episode) -> bool:
+def timeline(rows: list[Row], present: Description | None, now_us: int) -> Timeline:
+    """Lay out what ended last in these rows and, unless it is None, the present."""
+    ended, ongoing = _episodes(rows)
+    refused = {row.get("held_by_token"): row[REFUSED] for row in rows if REFUSED in row}
+    for episode in (*(one for _, one in ended), *ongoing):
         if isinstance(episode, Holding):
-            return _key(episode) in current or present.holders > len(present.grants)
-        return _key(episode) in current or present.waiters > len(present.queue)
-
-    def place(episode: Episode) -> tuple[bool, bool, str]:
-        """Sort the queue above the holders, and those above what is over."""
-        is_current = _key(episode) in current
-        return is_current, is_current and isinstance(episode, Waiting), _began(episode)
-
-    episodes = list(by_key.values())
-    # The present holders are shown however many waits have begun since.
-    holding = {str(info.token) for info in present.grants}
-    episodes.sort(key=lambda one: (_key(one) in holding, _began(one)), reverse=True)
-    shown = sorted(episodes[:SHOWN], key=place, reverse=True)
-    spans = [_span(one, now_us if may_go_on(one) else None) for one in shown]
+            episode.refused = refused.get(episode.token, 0)
+    # What one row has ended stays on one page.
+    start = ended[-SHOWN:][0][0] if ended else (0, 0)
+    past = [episode for place, episode in ended if place >= start]
+    earlier = start if len(past) < len(ended) else None
+    spans: list[Span] = []
+    left_out = 0, 0
+    if present is not None:
+        known = {_key(one): one for one in (*(one for _, one in ended), *ongoing)}
+        holding = [_as_known(info, known) for info in present.grants[:HOLDING_SHOWN]]
+        waiting = [_as_known(info, known) for info in present.queue[:WAITING_SHOWN]]
+        current = holding + waiting
+        spans = [_span(one, now_us) for one in reversed(current)]
+        left_out = max(0, present.holders - len(holding)), max(0, present.waiters - len(waiting))
+        past += _over_by_now(ongoing, present)[-SHOWN:]
+        shown = set(map(_key, current))
+        past = [one for one in past if _key(one) not in shown]
+    spans += [_span(one, None) for one in sorted(past, key=_began, reverse=True)]
     times = [span.since_us - span.waited_us for span in spans if span.since_us]
     times += [span.until_us for span in spans if span.until_us]
-    return Timeline(
-        spans, min(times, default=now_us), max(times, default=now_us), len(episodes) > SHOWN
-    )
+    from_us, to_us = min(times, default=now_us), max(times, default=now_us)
+    return Timeline(spans, from_us, to_us, earlier, *left_out)
+
+
+def _episodes(rows: list[Row]) -> tuple[list[tuple[Place, Episode]], list[Episode]]:
+    """Return those that ended, each with the place of the row that ended it, and the others."""
+    place = (0, 0)
+
+    def followed() -> Iterator[Row]:
+        nonlocal place
+        for row in rows:
+            place = place_of(row)
+            yield row
+
+    found = [(place, episode) for episode in LockHistory().episodes(followed())]
+    ended = [(at, one) for at, one in found if one.end != ends.OPEN]
+    return ended, [one for _, one in found if one.end == ends.OPEN]
+
+
+def _as_known(info: LockInfo, known: dict[str, Episode]) -> Episode:
+    """Return a present holder or waiter, who may be older than the rows, or newer."""
+    live = _episode_of(info)
+    episode = known.get(_key(live), live)
+    episode.since = episode.since or live.since
+    return episode
+
+
+def _over_by_now(ongoing: list[Episode], present: Description) -> list[Episode]:
+    """Return those whose end is not in the rows, although the present shows that it has come."""
+    current = {_key(_episode_of(info)) for info in present.locks}
+    has_all = {
+        Holding: present.holders <= len(present.grants),
+        Waiting: present.waiters <= len(present.queue),
+    }
+    return [one for one in ongoing if has_all[type(one)] and _key(one) not in current]
 
 
 def _key(episode: Episode) -> str:
