@@ -12,7 +12,6 @@ from typing import Any
 
 from raftlock.replica import peer_messages
 from raftlock.replica.access.authorization import Access
-from raftlock.replica.access.principals import UNKNOWN_KEY
 from raftlock.replica.clients.connections import NO_GATEWAY
 from raftlock.replica.components import Components
 from raftlock.replica.effects import Effects, PeerFrame
@@ -81,7 +80,11 @@ class Replica(Components):
             self.key_watches.rights_changed()
         for _ in range(min(CLOSED_AT_ONCE, len(self._revoked))):
             origin = self._revoked.popleft()
-            why, reason = (NO_GATEWAY, "link") if origin.is_link else (UNKNOWN_KEY, "access_key")
+            why, reason = (
+                (NO_GATEWAY, "link")
+                if origin.is_link
+                else (access.why_refused(origin.key), "access_key")
+            )
             self.close_client(origin.conn_id, "refused", why, reason)
         return bool(self._revoked)
 

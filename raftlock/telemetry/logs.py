@@ -63,6 +63,7 @@ EVENTS = {
     "version_proposed": "All members support a newer state machine version, and the leader proposes it.",
     "version_raised": "A newer state machine version applies from the next log entry.",
     "version_unknown": "This build does not support the cluster's state machine version, and exits. Start a newer build.",
+    "access_key_expired": "A rotated API key has expired.",
     "access_read_again": "The access file was reloaded.",
     "access_unreadable": "The changed access file could not be loaded. The previous one stays in force.",
     "jwks_loaded": "A token issuer's keys were loaded for the first time, have changed, or can be loaded again.",

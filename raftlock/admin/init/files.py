@@ -3,7 +3,7 @@
 import os
 import shutil
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from raftlock.admin.init.plan import InitError
@@ -31,8 +31,11 @@ def create_folders(out: Path, folders: Mapping[str, Files]) -> None:
         raise
 
 
-def replace_files(folder: Path, files: Files) -> None:
-    """Put files into a folder. A running node never sees part of one, and can still read it. Raise OSError."""
+def replace_files(folder: Path, files: Files, *, check: Callable[[], None] = lambda: None) -> None:
+    """Put files into a folder. A running node never sees part of one, and can still read it. Raise OSError.
+
+    `check` may raise an error at the last moment, which leaves the old files in place.
+    """
     written: dict[Path, Path] = {}
     try:
         for name, data in files.items():
@@ -45,6 +48,7 @@ def replace_files(folder: Path, files: Files) -> None:
                 file.flush()
                 _set_permissions(descriptor, target)
                 os.fsync(descriptor)
+        check()
         # Last, so that a full disk cannot leave a new certificate beside an old key.
         for source, target in written.items():
             source.replace(target)

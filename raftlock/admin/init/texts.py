@@ -70,7 +70,7 @@ def access_file(admin_key: str, gateway_key: str) -> str:
     """Return an access file that allows only the administrator and a separate gateway."""
     return f"""\
 # Who may do what. Edit the copy in the administrator's folder, then copy it to every node.
-# `raftlock access key NAME` creates a key, and prints its line for [keys].
+# `raftlock access add`, `rotate` and `revoke` edit it for you.
 
 [[allow]]
 who = ["{ADMIN}"]

@@ -1,10 +1,19 @@
 """Authorization: whose an access key is, and which requests the access file's rules allow."""
 
+import copy
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks.operations import OPERATIONS, Permission
-from raftlock.replica.access.principals import EVERYBODY, Issuer, WhoIndex, own_prefixes
+from raftlock.replica.access.principals import (
+    EVERYBODY,
+    EXPIRED_KEY,
+    UNKNOWN_KEY,
+    Issuer,
+    WhoIndex,
+    own_prefixes,
+)
 from raftlock.replica.access.quotas import Quotas
 from raftlock_wire.answers import Forbidden
 from raftlock_wire.keys import NO_END, Delete, Put, parts_of
@@ -71,9 +80,15 @@ class Access:
         *,
         issuers: Sequence[Issuer] = (),
         quotas: Quotas | None = None,
+        expiries_s: Mapping[str, float] | None = None,
+        fingerprint: str = "",
     ) -> None:
         """`keys` maps the hexadecimal hash of each key to its owner's name."""
         self._keys = keys
+        self.expiries_s = expiries_s or {}
+        """By hash, the Unix times at which keys expire. They are valid until `at` removes them."""
+        self.fingerprint = fingerprint
+        """The same for files with the same contents."""
         self.rules = rules
         self.issuers = issuers
         self.quotas = quotas
@@ -97,6 +112,28 @@ class Access:
     def owner_of(self, digest: str) -> str | None:
         """Return the owner of the key with this hash, or None."""
         return self._keys.get(digest)
+
+    def keys_of(self, name: str) -> dict[str, float]:
+        """Return the hashes of a name's keys, with the Unix time of their expiry or infinity."""
+        mine = (digest for digest, owner in self._keys.items() if owner == name)
+        return {digest: self.expiries_s.get(digest, math.inf) for digest in mine}
+
+    def at(self, now_s: float) -> Access:
+        """Return the rules without the keys that have expired by a Unix time, or this object if none has."""
+        expired = {
+            one for one, at_s in self.expiries_s.items() if at_s <= now_s and one in self._keys
+        }
+        if not expired:
+            return self
+        later = copy.copy(self)
+        later._keys = {one: name for one, name in self._keys.items() if one not in expired}
+        return later
+
+    def why_refused(self, digest: str) -> str:
+        """Return why the key with this hash is not valid, or no longer that of the same name."""
+        return (
+            EXPIRED_KEY if digest in self.expiries_s and digest not in self._keys else UNKNOWN_KEY
+        )
 
     def rights(self, name: str) -> Rights:
         """Return what a client with this name may do. An empty name gets the rights of everybody."""

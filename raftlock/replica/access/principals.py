@@ -11,8 +11,8 @@ from typing import NamedTuple
 from raftlock_wire.ids import JWT_PRINCIPAL_PREFIX
 
 EVERYBODY = "*"
-UNKNOWN_KEY = "the API key is not in the access file"
 """In `who`: any client that is accepted, even one without a name."""
+UNKNOWN_KEY, EXPIRED_KEY = "the API key is not in the access file", "the API key has expired"
 PRINCIPAL, SUBJECT = "{principal}", "{subject}"
 """In a prefix of `locks`: the client's whole name, and the part that its token's claim gave."""
 

@@ -6,7 +6,7 @@ from msgspec.structs import asdict
 
 from raftlock.locks import Placement
 from raftlock.replica.access.authorization import Access, Rights
-from raftlock.replica.access.principals import UNKNOWN_KEY, TokenVerdict, digest_of
+from raftlock.replica.access.principals import TokenVerdict, digest_of
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.decode import Malformed, Message
 from raftlock.replica.clients.frames import Frame, Refused, bad_request
@@ -175,7 +175,7 @@ class Clients:
             return bad_request(request.id, "cluster_id", problem)
         if self.access is not None and not _authenticate(origin, request.auth, self.access):
             status = int(Status.UNAUTHENTICATED)
-            why = UNKNOWN_KEY if origin.token is None else origin.token.why
+            why = self.access.why_refused(origin.key) if origin.token is None else origin.token.why
             return Forbidden(id=request.id, status=status, final=False, why=why)
         is_member = origin.gateway and type(request) is OpenLink
         if type(request) is OpenLink:

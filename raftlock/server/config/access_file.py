@@ -1,7 +1,8 @@
 """Parses and reloads the access file, which holds API key hashes, token issuers and access rules.
 
 [keys]
-billing = "sha256:…"      # the key's hash, or a list of hashes during a rotation
+billing = "sha256:…"      # the key's hash
+orders = ["sha256:… until 2030-01-31T12:00:00Z", "sha256:…"]  # during a rotation
 
 [[allow]]
 who = ["billing"]         # key names, certificate names, "jwt:ISSUER:*", or "*"
@@ -9,7 +10,9 @@ may = ["lock"]
 locks = ["billing/"]      # name prefixes; all locks if omitted
 """
 
+import json
 import logging
+import math
 import re
 import secrets
 import time
@@ -33,6 +36,7 @@ from raftlock.server.config.access_fields import (
     texts_of,
     who_of,
 )
+from raftlock.server.config.access_keys import KEY_PREFIX, key_id, read_entry
 from raftlock.server.config.access_quotas import quotas_of
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.toml_file import FILE_SIZE_MAX, parse
@@ -42,25 +46,27 @@ from raftlock.telemetry import logs
 
 log = logging.getLogger("raftlock.node")
 
-KEY_PREFIX = "raftlock_"
-"""Lets secret scanners recognize a leaked key."""
 KEY_SIZE = 32
 """Random bytes in a key. That is too many to guess, so a fast hash is as safe as a slow one."""
-_DIGEST = re.compile(r"\s*sha256:\s*([0-9a-f]{64})(\s+\*?-)?\s*", re.IGNORECASE)
-"""Also accepts PowerShell's upper case, and the trailing `-` that `sha256sum` prints for stdin."""
-_EMPTY_DIGESTS = (digest_of(""), digest_of("\n"))
-"""The result of hashing an unset shell variable."""
+FINGERPRINT_SIZE = 12
 _RULE_FIELDS = ("who", "may", "locks")
 
 
 class AccessFile:
     """The access file of a running node."""
 
-    def __init__(self, path: str, *, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        path: str,
+        *,
+        clock: Callable[[], float] = time.monotonic,
+        wall_clock: Callable[[], float] = time.time,
+    ) -> None:
         """Read the file, or raise ConfigError."""
         self._path = path
         self._watched = WatchedFiles([path], clock=clock)
-        self.access = read_access(path)
+        self._wall_clock = wall_clock
+        self.access = read_access(path).at(wall_clock())
 
     @property
     def reload_failed(self) -> bool:
@@ -68,17 +74,24 @@ class AccessFile:
         return self._watched.is_stale
 
     def read_again(self) -> bool:
-        """Reload the file if it has changed. Return whether `access` was replaced."""
-        if not self._watched.changed():
-            return False
+        """Reload the file if it has changed, and drop expired keys. Return whether `access` was replaced."""
+        before, now_s = self.access, self._wall_clock()
+        self.access = before.at(now_s)
+        for digest in before.expiries_s:
+            if (owner := before.owner_of(digest)) and not self.access.owner_of(digest):
+                logs.event(log, "access_key_expired", principal=owner, key_id=key_id(digest))
+        if self._watched.changed():
+            self._reload(now_s)
+        return self.access is not before
+
+    def _reload(self, now_s: float) -> None:
         try:
-            self.access = read_access(self._path)
+            self.access = read_access(self._path).at(now_s)
         except ConfigError as error:
             logs.event(log, "access_unreadable", level=logging.WARNING, why=error.problem)
-            return False
+            return
         self._watched.mark_in_use()
         logs.event(log, "access_read_again", file=self._path)
-        return True
 
 
 def new_key() -> str:
@@ -113,33 +126,32 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
         raise wrong("keys", 'expected a table: write [keys], and below it NAME = "sha256:…"')
     allow = tables_of(content, "allow", wrong)
     owners: dict[str, str] = {}
+    expiries_s: dict[str, float] = {}
     for name, raw in keys.items():
         if problem := problem_of_name(name):
             raise wrong(f"keys.{name}", problem)
         for one in raw if isinstance(raw, list) else [raw]:
-            digest = _digest(one, f"keys.{name}", wrong)
+            try:
+                digest, expires_s = read_entry(one)
+            except ValueError as error:
+                raise wrong(f"keys.{name}", str(error)) from None
+            if expires_s < expiries_s.get(digest, math.inf):
+                expiries_s[digest] = expires_s
             if owners.setdefault(digest, name) != name:
                 raise wrong(f"keys.{name}", f"{owners[digest]} has the same key")
     rules = [_rule(rule, f"allow {number}", wrong) for number, rule in enumerate(allow, 1)]
     issuers = issuers_of(content, Path(where).parent, wrong)
-    return Access(owners, rules, issuers=issuers, quotas=quotas_of(content, wrong))
-
-
-def _digest(raw: Any, place: str, wrong: Wrong) -> str:
-    """Return a key's hash in lower case. Errors never quote the value, which may be the key itself."""
-    if isinstance(raw, dict):
-        raise wrong(place, 'a name with dots needs quotes, as in "a.b" = "sha256:…"')
-    if isinstance(raw, str) and KEY_PREFIX in raw:
-        problem = "this is the key itself: use the hash that `raftlock access key` prints"
-        raise wrong(place, problem)
-    found = _DIGEST.fullmatch(raw) if isinstance(raw, str) else None
-    if found is None:
-        problem = "expected sha256: and 64 hex digits, as printed by `raftlock access key`"
-        raise wrong(place, problem)
-    digest = found[1].lower()
-    if digest in _EMPTY_DIGESTS:
-        raise wrong(place, "this is the hash of an empty key")
-    return digest
+    quotas = quotas_of(content, wrong)
+    # Comments and layout do not count.
+    fingerprint = digest_of(json.dumps(content, sort_keys=True))[:FINGERPRINT_SIZE]
+    return Access(
+        owners,
+        rules,
+        issuers=issuers,
+        quotas=quotas,
+        expiries_s=expiries_s,
+        fingerprint=fingerprint,
+    )
 
 
 def _rule(raw: Mapping[str, Any], place: str, wrong: Wrong) -> Rule:

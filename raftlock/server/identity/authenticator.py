@@ -77,7 +77,7 @@ class AccessAuthenticator:
             return _bearer(verdict, address, certificate, credential)
         if is_jwt(credential) and len(credential) <= AUTH_SIZE_MAX:
             return None
-        raise InvalidCredentials(*_UNKNOWN_KEY)
+        raise InvalidCredentials(_UNKNOWN_KEY.reason, self._access.why_refused(digest))
 
     async def verify(self, address: str, certificate: str, credential: str | None) -> Caller:
         """Return the caller, after verifying its JWT if that is new. Raise AuthenticationError."""
@@ -124,7 +124,7 @@ class AccessAuthenticator:
         if isinstance(key, _ApiKey):
             assert self._access is not None
             if self._access.owner_of(key.digest) != key.owner:
-                return _UNKNOWN_KEY
+                return Refusal(_UNKNOWN_KEY.reason, self._access.why_refused(key.digest))
         return None
 
     def _end_revoked(self) -> None:

@@ -1,67 +1,29 @@
-"""`raftlock access`: creates API keys and inspects access files."""
+"""`raftlock access show`: what an access file allows, and its likely mistakes."""
 
 import difflib
+import math
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
-from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, printable, warn
-from raftlock.cli.params import Text, UserPath, json_option
+from raftlock.cli.params import UserPath, json_option
 from raftlock.replica.access.authorization import Access, Rights
 from raftlock.replica.access.principals import (
     EVERYBODY,
     Issuer,
-    digest_of,
     is_pattern,
     issuer_and_subject,
 )
 from raftlock.replica.access.quotas import UNLIMITED, QuotaRule
-from raftlock.server.config.access_fields import problem_of_name
-from raftlock.server.config.access_file import new_key, read_access
+from raftlock.server.config.access_file import read_access
+from raftlock.server.config.access_keys import key_id, utc
 from raftlock.server.config.schema import ConfigError
 
 
-@click.group(name="access", cls=Group)
-def access_group() -> None:
-    """Create API keys and inspect access files.
-
-    \b
-    Examples:
-      raftlock access key billing
-      raftlock access show /etc/raftlock/access.toml
-    """
-
-
-@access_group.command(name="key")
-@click.argument("name", type=Text())
-@json_option
-def access_key(name: str, as_json: bool) -> None:
-    """Create an API key for the client NAME.
-
-    Give the key to the client, and add its hash to the access file on every
-    node. The key is printed once and is not stored anywhere.
-
-    \b
-    Examples:
-      raftlock access key billing
-      raftlock access key billing --json
-    """
-    name = name.strip()
-    if name == EVERYBODY:
-        raise click.BadParameter(
-            f"{EVERYBODY} is reserved: in a rule it matches every client", param_hint="'NAME'"
-        )
-    if problem := problem_of_name(name):
-        raise click.BadParameter(problem, param_hint="'NAME'")
-    key = new_key()
-    line = f'{_quoted(name)} = "sha256:{digest_of(key)}"'
-    text = f"Give this key to the client (RAFTLOCK_ACCESS_KEY):\n{key}\n\nAdd this line under [keys] in every node's access file:\n{line}"
-    emit(as_json, {"name": name, "key": key, "line": line}, text)
-
-
-@access_group.command(name="show")
+@click.command(name="show")
 @click.argument("file", type=UserPath(exists=True, dir_okay=False, path_type=Path))
 @json_option
 def access_show(file: Path, as_json: bool) -> None:
@@ -94,6 +56,10 @@ def access_show(file: Path, as_json: bool) -> None:
             lines += [f"  {printable(line)}" for line in _describe_issuer(issuers[name])]
             described[name]["jwt"] = issuers[name]._asdict()
         lines += [f"  {printable(line)}" for line in _describe(found)]
+        keys = access.keys_of(name)
+        if len(keys) > 1 or keys.keys() & access.expiries_s.keys():
+            lines += [f"  key     {key_id(one)}{_describe_expiry(at)}" for one, at in keys.items()]
+            described[name]["keys"] = listed_keys(access, name)
         if limits := _limits_of(access, name):
             lines.append(
                 "  quota   " + ", ".join(f"{key} {most:,}" for key, most in limits.items())
@@ -102,6 +68,20 @@ def access_show(file: Path, as_json: bool) -> None:
     emit(as_json, described, "\n".join(lines))
     for warning in _likely_typos(access) + _names_without_effect(access):
         warn(warning)
+
+
+def listed_keys(access: Access, name: str) -> list[dict[str, str | None]]:
+    """Return a name's keys as JSON."""
+    return [
+        {"id": key_id(digest), "expires": None if at_s == math.inf else utc(at_s)}
+        for digest, at_s in access.keys_of(name).items()
+    ]
+
+
+def _describe_expiry(at_s: float) -> str:
+    if at_s == math.inf:
+        return ""
+    return f" {'expires' if time.time() < at_s else 'expired'} at {utc(at_s)}"
 
 
 def _quota_rules(access: Access) -> Sequence[QuotaRule]:
@@ -178,12 +158,3 @@ def _describe(rights: Rights) -> list[str]:
     if rights.gateway:
         lines.append("gateway (can act as any client)")
     return lines or ["nothing"]
-
-
-def _quoted(name: str) -> str:
-    """Return a TOML key: bare if possible, else quoted."""
-    if name and all(c.isascii() and (c.isalnum() or c in "-_") for c in name):
-        return name
-    escaped = name.replace("\\", "\\\\").replace('"', '\\"')
-    shown = "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped)
-    return f'"{shown}"'

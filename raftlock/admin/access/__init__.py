@@ -1,0 +1,1 @@
+"""Edits of the access file: adding a team, and rotating and revoking keys."""
