@@ -18,6 +18,7 @@ from raftlock.raft.messages import (
     TimeoutNow,
 )
 from raftlock.raft.peer_view import PeerView
+from raftlock.raft.quorum import quorum_value
 from raftlock.raft.ready import Outgoing, Ready, SnapshotChunk, SnapshotWanted
 from raftlock.raft.rollback import Diverged, RolledBack
 from raftlock.raft.state import RaftConfig, Role
@@ -44,4 +45,5 @@ __all__ = [
     "SnapshotChunk",
     "SnapshotWanted",
     "TimeoutNow",
+    "quorum_value",
 ]

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 
 from raftlock.locks import LockTable, Placement
-from raftlock.raft import Raft, Role
+from raftlock.raft import Raft, Role, quorum_value
 from raftlock.replica import peer_messages
 from raftlock.replica.admission.admission import Admission
 from raftlock.replica.admission.budget import Budget
@@ -368,6 +368,7 @@ class Components:
             self._scheduler,
             raft=self.raft,
             applier=self.applier,
+            leadership=self.leadership,
             handlers={
                 peer_messages.FORWARD: self.admission.forwarded,
                 peer_messages.FORWARD_LINK: partial(self.admission.forwarded, of_links=True),
@@ -433,6 +434,13 @@ class Components:
         """Return whether this node can serve requests, itself or by forwarding them to a leader."""
         follows = not self.is_leader and self.leader_id != NO_NODE and not self.removal.known
         return self.serving or follows
+
+    @property
+    def led_us(self) -> int:
+        """Return when a majority last answered this node as its serving leader, or 0."""
+        answered_us = self._peers.answered_us
+        own = {self.config.node_id: max(answered_us.values(), default=0)}
+        return quorum_value(self.raft.membership.voters, answered_us | own)
 
     @property
     def leader_id(self) -> NodeId:

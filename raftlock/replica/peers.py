@@ -3,8 +3,9 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from raftlock.raft import AppendEntries, Message, Raft
+from raftlock.raft import AppendEntries, AppendEntriesResult, Message, Raft
 from raftlock.replica.apply.applier import Applier
+from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.peer_messages import Forwarded
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock_wire.ids import NodeId
@@ -22,12 +23,16 @@ class PeerInput:
         *,
         raft: Raft,
         applier: Applier,
+        leadership: Leadership,
         handlers: Mapping[int, Handler],
         on_lost: Sequence[Callable[[NodeId], None]],
     ) -> None:
         """Each of `on_lost` is told of a closed link, before Raft."""
         self._raft = raft
         self._applier = applier
+        self._leadership = leadership
+        self.answered_us: dict[NodeId, int] = {}
+        """When each member last answered this node as its serving leader."""
         self._handlers = handlers
         self._on_lost = on_lost
         self._queue: list[tuple[NodeId, Message | Forwarded | None]] = []
@@ -66,4 +71,7 @@ class PeerInput:
                 if isinstance(message, AppendEntries) and peer == raft.leader_id:
                     durable_index = raft.durable_index
                     self._applier.heard(message.leader_commit, now_us, durable_index=durable_index)
+                is_answer = isinstance(message, AppendEntriesResult) and message.term == raft.term
+                if is_answer and self._leadership.serving:
+                    self.answered_us[peer] = now_us
                 raft.step(peer, message, now_us)

@@ -47,6 +47,10 @@ class ReplicaView(Protocol):
         """Return whether this node can serve requests."""
 
     @property
+    def led_us(self) -> int:
+        """Return when a majority last answered this node as its serving leader, or 0."""
+
+    @property
     def placement(self) -> Placement | None:
         """Return the cluster's place in its set of shards."""
 
@@ -92,7 +96,10 @@ class ReplicaStatus:
             "audit_first_us": oldest.wall_us if oldest else 0,
         }
         if not replica.leadership.serving:
-            now_us, fresh_us = replica.clock.read_us or 0, replica.applier.fresh_us
+            now_us, fresh_us = (
+                replica.clock.read_us or 0,
+                max(replica.applier.fresh_us, replica.led_us),
+            )
             optional["age_ms"] = max(0, now_us - fresh_us) // 1_000 if fresh_us else 0
             optional["never_current"] = not fresh_us
         shard: dict[str, int | str] = {}

@@ -93,6 +93,18 @@ def test_samples_count_grants_and_leave_a_gap_where_the_node_stood_still():
     assert (gap, last.grants) == ([None, None], 0)
 
 
+def test_a_former_leaders_table_is_as_old_as_the_last_answer_of_a_majority():
+    nodes, _, conn, _ = with_lock(ttl_ms=60_000)
+    nodes.run(5_000)
+    leader = nodes.leader()
+    nodes.isolate(nodes.follower())
+    nodes.run(1_000)
+    nodes.isolate(leader)
+    nodes.run(2_000)
+
+    assert 2_000 <= nodes.ask(conn, (STATUS, 5))[3]["age_ms"] < 2_300
+
+
 def test_status_tells_the_age_of_a_followers_table():
     nodes, _, leaders, _ = with_lock(ttl_ms=9_000)
     nodes.run(200)
