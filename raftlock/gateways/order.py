@@ -31,6 +31,8 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     worker: int = 0
     shard: int = 0
     shard_count: int = 1
+    other_shards: list[str] = []
+    """Their nodes' peer addresses, as configured."""
     supervisor_fd: int = -1
     """The inherited socket over which the worker connects to its supervisor."""
     http_fds: list[int] = []

@@ -2,7 +2,7 @@
 
 import os
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.retry import Rng
@@ -16,6 +16,8 @@ class Connector:
 
     moves_when_busy = False
     """Whether to pause for a move to the leader even if that is near."""
+    witnesses: Sequence[str] = ()
+    """Further addresses to ask for the map of a set that seems not to have formed."""
 
     def __init__(
         self, tls: ssl.SSLContext | None, session_ttl_ms: int = limits.SESSION_TTL_MS_DEFAULT

@@ -107,12 +107,22 @@ class ShardSet:
         loop = asyncio.get_running_loop()
         if loop.time() > self._next_survey_s + SURVEY_PAUSE_MAX_S:
             self._pause_s = SURVEY_PAUSE_MIN_S
+        # A node that has restarted without a majority may not have applied the entry that formed its set.
+        witnesses = () if self.directory.set_id else self._connector.witnesses
+        sources = [*sources, *((address, None) for address in witnesses)]
         try:
             reports = await survey(self.directory, sources, self._dialer, self._connector, key)
         finally:
             self._surveying = None
         self._next_survey_s = loop.time() + self._pause_s * (0.5 + self._rng.random())
         self._pause_s = min(2 * self._pause_s, SURVEY_PAUSE_MAX_S)
+        # A witness counts only if its set includes this cluster, and is never a reason to move.
+        reports = [
+            one
+            for one in reports
+            if one.endpoint not in witnesses
+            or (one.map and one.map.set_id and self.directory.is_same_set(one.map))
+        ]
         for report in reports:
             self._learn(report)
         in_use = any(link.wire for link in self._links)

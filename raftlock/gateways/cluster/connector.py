@@ -87,15 +87,20 @@ class NodeConnector(LinkConnector):
         authenticates: bool,
         own_cluster_id: Callable[[], Awaitable[str]],
         open_own: Callable[[Connection], Awaitable[object]],
+        other_shards: Sequence[str],
     ) -> None:
         super().__init__(tls, authenticates=authenticates)
         self._own_cluster_id = own_cluster_id
         self._open_own = open_own
+        self.witnesses = other_shards
 
     async def open(self, wire: Connection, endpoint: str, dialer: Dialer) -> None:
         """Connect. The own shard is reached only through the own node, whose stale reads and status callers ask for."""
         assert isinstance(wire, LinkConnection)
-        is_own_shard = wire.cluster_id in (None, await self._own_cluster_id())
+        own_id = await self._own_cluster_id()
+        is_own_shard = (
+            wire.cluster_id == own_id if wire.cluster_id else endpoint not in self.witnesses
+        )
         if is_own_shard != (endpoint == OWN_NODE):
             raise Unavailable("it belongs to another shard")
         await (self._open_own(wire) if is_own_shard else super().open(wire, endpoint, dialer))

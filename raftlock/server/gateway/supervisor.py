@@ -20,6 +20,12 @@ def _order_of(config: ServerConfig) -> Order:
         node_id=config.node_id,
         shard=config.shard,
         shard_count=config.shard_count,
+        other_shards=[
+            at
+            for n, peers in enumerate(config.shard_peer_list)
+            if n != config.shard
+            for at in peers
+        ],
         metrics=config.metrics == "on",
         connections_max=config.connection_limits(memory_limit()).http,
         access=config.access,

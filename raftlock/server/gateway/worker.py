@@ -106,6 +106,7 @@ class Worker:
             authenticates=authenticates,
             own_cluster_id=self._supervisor.cluster_id,
             open_own=lambda wire: self._supervisor.connect(LINK, lambda: wire),
+            other_shards=self._order.other_shards,
         )
 
     def _own_key(self) -> str:
