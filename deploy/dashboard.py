@@ -109,6 +109,13 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
             Panel("Table size", "bytes", "At the limit, new sessions and acquires are refused.", ((of_shard("raftlock_table_size_bytes"), "size {{shard}}"), (of_shard("raftlock_table_size_max_bytes"), "limit {{shard}}"))),
             Panel("Waiters", "short", "Queued acquires.", ((total("raftlock_waiters"), "waiters"),)),
             Panel("Sessions", "short", "", ((total("raftlock_sessions"), "sessions"),)),
+            latency("Hold time", "raftlock_hold_duration_seconds", "Of the locks that have ended, by what ended them.", "outcome"),
+            latency("Wait time", "raftlock_wait_duration_seconds", "Of the acquires that were queued, by outcome.", "outcome"),
+            Panel("Holds and waits ended", "ops", "", (
+                (rate("raftlock_hold_duration_seconds_count", "outcome"), "hold: {{outcome}}"),
+                (rate("raftlock_wait_duration_seconds_count", "outcome"), "wait: {{outcome}}"),
+            )),
+            Panel("Principals near a quota", "percentunit", "From 80%, and at most ten for each quota. See raftlock top.", ((f"max by (principal, quota) ({now('raftlock_quota_usage_ratio')})", "{{principal}} {{quota}}"),)),
             Panel("Expiries", "ops", "Proposed by the leader.", ((rate("raftlock_expiries_total", "kind"), "{{kind}}"),)),
             Panel("Expiry lag", "s", "How far the oldest pending expiry is past its deadline.", ((now("raftlock_deadline_overdue_seconds"), "{{instance}}"),)),
             Panel("Events pushed", "ops", "", ((rate("raftlock_events_total", "event"), "{{event}}"),)),

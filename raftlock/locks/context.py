@@ -1,8 +1,10 @@
 """What a command's handler is given beside the state, and where it reports what it did."""
 
+from collections import defaultdict
+from functools import partial
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from raftlock.locks.model import Grant
 from raftlock.locks.store.session import Session
@@ -10,6 +12,7 @@ from raftlock_wire.answers import Answer, LeaseAnswer, SessionEvent
 from raftlock_wire.effects import Effect
 from raftlock_wire.keys import KeyEvent
 from raftlock_wire.messages import Transition
+from raftlock_wire.status import Status
 
 type Result = Answer | LeaseAnswer
 """The answer to a command. That to a logged renewal is one item of the answer to a renew."""
@@ -31,6 +34,10 @@ class Applied(Struct, gc=False):
     """The tokens of grants that are over."""
     transitions: list[tuple[Transition, Grant]] = []
     """For watches: what happened to grants, in order, and each grant as it was afterwards."""
+    holds: defaultdict[Transition, list[int]] = field(default_factory=partial(defaultdict, list))
+    """For metrics: the wall times at which the grants that are over were made, by what ended them."""
+    waits: defaultdict[Status, list[int]] = field(default_factory=partial(defaultdict, list))
+    """The same for the waits that are over, by their outcome."""
     key_events: list[KeyEvent] = []
     """The changes of the key space, in order."""
     key_work: int = 0

@@ -120,6 +120,7 @@ def remove(state: State, grant: Grant, cause: Transition, applied: Applied, step
     state.grants.remove(grant)
     applied.ended.append(grant.token)
     applied.transitions.append((cause, grant))
+    applied.holds[cause].append(grant.granted_wall_us)
     if (grant.detached or not grant.ttl_ms) and (owner := state.sessions.to_change(grant.session)):
         owner.locks.pop(grant.token, None)
         owner.detached.pop(grant.token, None)
@@ -139,12 +140,17 @@ def revoke(
 
 
 def withdraw(
-    state: State, session: Session, slot: int, applied: Applied, steps: int | None = None
+    state: State,
+    session: Session,
+    slot: int,
+    outcome: Status,
+    applied: Applied,
+    steps: int | None = None,
 ) -> int:
     """Take a slot's waiter out of its queues, and serve them. Return the steps that are left."""
     waiter = session.waiter(slot)
     _dequeue(state, session, waiter, applied)
-    _note_dequeued(waiter, applied)
+    _note_dequeued(waiter, outcome, applied)
     steps = (steps or limits.STEPS_PER_COMMAND_MAX) - len(waiter.claims)
     return _left(state, waiter.claims, applied, steps)
 
@@ -196,7 +202,7 @@ def hand_over(state: State, resources: Iterable[str], applied: Applied, steps: i
             assert session is not None, "a session is kept as long as it has waiters"
             _dequeue(state, session, waiter, applied)
             if session.ended:
-                _note_dequeued(waiter, applied)
+                _note_dequeued(waiter, Status.SESSION_EXPIRED, applied)
             else:
                 _serve(state, session, waiter, applied)
             # Its leaving may unblock the next waiter in each of its queues.
@@ -237,6 +243,7 @@ def _serve(state: State, session: Session, waiter: Waiter, applied: Applied) -> 
     held = _waited_briefly(state, session, waiter)
     grant = issue(state, session, waiter, waiter.principal, waiter.address, offer=not held)
     applied.updated_grants.append(grant)
+    applied.waits[Status.OK].append(waiter.wall_us)
     applied.transitions.append((Transition.GRANTED if held else Transition.OFFERED, grant))
     event = partial(GrantedEvent, held=True) if held else OfferedEvent
     applied.events.append(
@@ -259,7 +266,8 @@ def _note_grant(effect: Effect, grant: Grant, applied: Applied, *key: int) -> No
         applied.note(effect, claim.resource, grant.token, grant.owner, grant.session, *key, *terms)
 
 
-def _note_dequeued(waiter: Waiter, applied: Applied) -> None:
+def _note_dequeued(waiter: Waiter, outcome: Status, applied: Applied) -> None:
+    applied.waits[outcome].append(waiter.wall_us)
     key = waiter.session, waiter.slot, waiter.n
     for claim in waiter.claims:
         applied.note(Effect.UNQUEUED, claim.resource, waiter.owner, *key)

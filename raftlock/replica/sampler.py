@@ -1,6 +1,7 @@
 """Samples the node's counters every ten seconds, so that the web page's charts show what happened before it was opened."""
 
 from collections import deque
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from msgspec.structs import asdict
@@ -9,8 +10,10 @@ from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.replica.status import ReplicaView, out_of_space
 from raftlock.telemetry.counters import Counters
 from raftlock.telemetry.histogram import DURATION_US, Histogram
+from raftlock_wire import quotas
 from raftlock_wire.answers import Period, Sample, ShardPeriod
 from raftlock_wire.limits import ACTIVITY_PERIOD_S, ACTIVITY_PERIODS_MAX
+from raftlock_wire.status import Status
 
 PERIOD_US = ACTIVITY_PERIOD_S * 1_000_000
 GRANTS_PER_ENTRY_MAX = 1 << 16
@@ -86,20 +89,35 @@ class Sampler:
 
     def _totals(self, counters: Counters, now_us: int) -> _Totals:
         applier, answered = self._replica.applier, counters.by_operation()
-        # A node that is catching up applies the grants of many periods in one.
-        is_current = self._replica.leadership.serving or now_us - applier.fresh_us < PERIOD_US / 5
         return _Totals(
             at_us=now_us,
             applied_index=applier.applied_index,
-            token=applier.table.token if is_current else None,
+            token=applier.table.token if self._is_current(now_us) else None,
             renewals=int(answered.get(("renew", "ok"), 0)),
-            refusals=int(
-                sum(answered.get((op, "held"), 0) for op in ("acquire", "acquire_claims"))
-            ),
-            expiries=counters.expiries["lock"],
+            refusals=_refusals(counters, answered),
+            expiries=counters.expiries["lock"] + counters.expiries["session_lock"],
             requests=[*counters.log_requests.counts],
             syncs=[*self.syncs.counts],
         )
+
+    def _is_current(self, now_us: int) -> bool:
+        """Return False while the node catches up, and so applies the grants of many periods in one."""
+        applier, raft = self._replica.applier, self._replica.raft
+        # Until it has committed an entry of its own term, a leader announces too low a commit index.
+        # After a restart of all nodes, most of the log may be beyond it.
+        is_in_term = raft.state.log.term_at(applier.applied_index) == raft.term
+        is_fresh = 0 < applier.fresh_us > now_us - PERIOD_US / 5
+        return self._replica.leadership.serving or (is_in_term and is_fresh)
+
+
+def _refusals(counters: Counters, answered: Mapping[tuple[str, ...], float]) -> int:
+    """Count the requests that got no lock: it was held, the wait failed, or a quota was reached."""
+    logged = sum(
+        answered.get((op, "held"), 0) + answered.get((op, "quota_exceeded"), 0)
+        for op in ("acquire", "acquire_claims")
+    )
+    waits = counters.waits[Status.TIMEOUT].count + counters.waits[Status.DEADLOCK].count
+    return int(logged) + waits + sum(counters.refusals[name] for name in quotas.NAMES)
 
 
 def _grants(last: _Totals, now: _Totals) -> int | None:

@@ -17,7 +17,7 @@ from raftlock.server.gateway.supervisor import GatewaySupervisor
 from raftlock.server.identity.gate import TokenGate
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.certificates import Certificates
-from raftlock.telemetry.counters import EVENTS, Counters
+from raftlock.telemetry.counters import EVENTS, HOLD_ENDS, WAIT_ENDS, Counters
 from raftlock.telemetry.samples import Samples, Value
 from raftlock.version import package_version
 from raftlock_wire import limits
@@ -178,6 +178,12 @@ def _table(found: Found, replica: Replica) -> None:
     if (place := replica.placement) is not None:
         found["raftlock_shard_info"] = {(str(place.shard), str(place.count), place.set_id): 1}
         found["raftlock_shard_joined"] = {_ONE: int(place.serves and not replica.is_unconfirmed)}
+    if replica.serving:
+        found["raftlock_quota_usage_ratio"] = {
+            (principal or "(anonymous)", quota): ratio
+            for quota, nearest in replica.quotas.near.by_quota.items()
+            for ratio, principal in nearest
+        }
     found["raftlock_table_size_bytes"] = {_ONE: table.size}
     found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}
 
@@ -220,6 +226,12 @@ def _replica_counters(found: Found, counters: Counters) -> None:
     found["raftlock_expiries_total"] = {(kind,): n for kind, n in counters.expiries.items()}
     found["raftlock_sweeps_total"] = {_ONE: counters.sweeps}
     found["raftlock_deadlocks_total"] = {_ONE: counters.deadlocks}
+    found["raftlock_hold_duration_seconds"] = {
+        (name,): (counters.holds[end], _US) for end, name in HOLD_ENDS.items()
+    }
+    found["raftlock_wait_duration_seconds"] = {
+        (name,): (counters.waits[end], _US) for end, name in WAIT_ENDS.items()
+    }
     found["raftlock_watch_changes_total"] = {_ONE: counters.watch_changes}
     found["raftlock_watch_resets_total"] = {(c,): n for c, n in counters.watch_resets.items()}
     found["raftlock_watches_ended_total"] = {(c,): n for c, n in counters.watch_ends.items()}

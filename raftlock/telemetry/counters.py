@@ -5,14 +5,14 @@ per log entry.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from raftlock.telemetry.histogram import COUNT, DURATION_US, SIZE, Histogram
+from raftlock.telemetry.histogram import COUNT, DURATION_US, LOCK_US, SIZE, Histogram
 from raftlock_wire import quotas
 from raftlock_wire.answers import Answer, Overloaded, Period, QuotaExceeded
 from raftlock_wire.keys import KeyWatchEnd
 from raftlock_wire.limits import ACTIVITY_PERIODS_MAX
-from raftlock_wire.messages import Event, Op
+from raftlock_wire.messages import Event, Op, Transition
 from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Reset, WatchEnd
@@ -38,6 +38,14 @@ REFUSALS = (
     *quotas.NAMES,
 )
 """The reasons for which a node refuses a request without appending it to the log."""
+HOLD_ENDS = {end: end.name.lower() for end in Transition if end.is_end}
+WAIT_ENDS = {
+    Status.OK: "granted",
+    Status.TIMEOUT: "timeout",
+    Status.CANCELLED: "cancelled",
+    Status.DEADLOCK: "deadlock",
+    Status.SESSION_EXPIRED: "session_ended",
+}
 SAMPLES_MAX = 1_024
 """The most batches to time in one turn. Any more are not sampled."""
 
@@ -56,7 +64,7 @@ class Counters:
         self.refusals = dict.fromkeys(REFUSALS, 0)
         self.events = [0] * (max(EVENTS) + 1)
         self.forwarded = 0
-        self.expiries = {"lock": 0, "session": 0, "wait": 0}
+        self.expiries = {"lock": 0, "session": 0, "session_lock": 0, "wait": 0}
         self.sweeps = 0
         self.deadlocks = 0
         self.watch_changes = 0
@@ -68,6 +76,8 @@ class Counters:
         self.batch_bytes = Histogram(SIZE)
         self.log_requests = Histogram(DURATION_US)
         self.rounds = Histogram(DURATION_US)
+        self.holds = {end: Histogram(LOCK_US) for end in HOLD_ENDS}
+        self.waits = {end: Histogram(LOCK_US) for end in WAIT_ENDS}
         self.entries_applied = 0
         self.activity: deque[Period] = deque(maxlen=ACTIVITY_PERIODS_MAX)
         """The latest periods of this leadership. The replica's sampler fills it."""
@@ -110,6 +120,19 @@ class Counters:
             else:
                 reason = "sessions" if status == Status.QUOTA_EXCEEDED else "bad_request"
             self.refusals[reason] = self.refusals.get(reason, 0) + 1
+
+    def ended(
+        self, wall_us: int, holds: Mapping[Transition, list[int]], waits: Mapping[Status, list[int]]
+    ) -> None:
+        """Time the holds and waits that an entry has ended, given when each began.
+
+        Only the leader that wrote the entry calls this, so none counts twice. Both times are the
+        log's, so a hold may begin under one leader and end under another.
+        """
+        for cause, starts_us in holds.items():
+            self.holds[cause].observe_ages(starts_us, wall_us)
+        for outcome, starts_us in waits.items():
+            self.waits[outcome].observe_ages(starts_us, wall_us)
 
     def watched(self, changes: int, reset: str) -> None:
         """Count an event of a watch."""

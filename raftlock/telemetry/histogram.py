@@ -8,6 +8,11 @@ DURATION_US = (
     10_000_000,
 )  # fmt: skip
 """Bucket bounds for durations, from a fast fsync to the longest wait for a leader."""
+LOCK_US = tuple(
+    ms * 1_000
+    for ms in (1, 5, 25, 100, 250, 1_000, 2_500, 10_000, 30_000, 60_000, 300_000, 900_000, 3_600_000, 21_600_000, 86_400_000)
+)  # fmt: skip
+"""Bucket bounds for holds and waits, from one commit to a day."""
 COUNT = (1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 16_384)
 SIZE = tuple(64 << (2 * step) for step in range(9))
 """Bucket bounds for sizes, from 64 B to 4 MiB."""
@@ -30,6 +35,19 @@ class Histogram:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.count += 1
         self.total += value
+
+    def observe_ages(self, starts: list[int], now: int) -> None:
+        """Count `now - start` for each start. It sorts them, to take one step per bucket, not per value."""
+        starts.sort()
+        left = len(starts)
+        self.count += left
+        self.total += now * left - sum(starts)
+        while left:
+            bucket = bisect_left(self.bounds, now - starts[left - 1])
+            is_last = bucket == len(self.bounds)
+            older = 0 if is_last else bisect_left(starts, now - self.bounds[bucket])
+            self.counts[bucket] += left - older
+            left = older
 
     def since(self, earlier_counts: Sequence[int]) -> Histogram:
         """Return the observations since `counts` was copied, without their sum."""

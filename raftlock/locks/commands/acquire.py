@@ -279,7 +279,7 @@ def cancel(state: State, request: Cancel, context: Context) -> Answer:
     if last is None or request.n >= last.n:
         cancelled = last.of if last is not None and request.n == last.n else None
         if request.slot in session.waiting:
-            granting.withdraw(state, session, request.slot, context.applied)
+            granting.withdraw(state, session, request.slot, Status.CANCELLED, context.applied)
             withdrawn = WAITER if cancelled else NOTHING
         elif isinstance(cancelled, Grant):
             grant = state.lookup(cancelled.resource, cancelled.token)
@@ -343,5 +343,5 @@ def _end_wait(
     applied: Applied,
     detail: tuple[Wait, ...] = (),
 ) -> None:
-    granting.withdraw(state, session, waiter.slot, applied)
+    granting.withdraw(state, session, waiter.slot, status, applied)
     state.sessions.record(session, waiter.slot, outcome(waiter.n, status, waiter, detail))

@@ -10,6 +10,7 @@ from raftlock_wire import limits
 from raftlock_wire.answers import Answer
 from raftlock_wire.messages import Transition
 from raftlock_wire.requests import SweepResource, SweepSession
+from raftlock_wire.status import Status
 
 type Sweep = SweepSession | SweepResource
 type Swept = int | str
@@ -35,7 +36,7 @@ def sweep_session(state: State, request: SweepSession, context: Context) -> Answ
     for slot in list(islice(session.waiting, max(steps, 0))):
         # Serving the queues of an earlier one may have removed it.
         if granting.may_step(state, applied, steps) and slot in session.waiting:
-            steps = granting.withdraw(state, session, slot, applied, steps)
+            steps = granting.withdraw(state, session, slot, Status.SESSION_EXPIRED, applied, steps)
     state.sessions.forget_if_swept(session)
     return Answer(id=0)
 

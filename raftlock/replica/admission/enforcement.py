@@ -17,6 +17,7 @@ from raftlock.replica.clients.key_writes import weigh
 from raftlock.replica.leases.clock import LeaseClock
 from raftlock.replica.scheduler import Scheduler, Stage
 from raftlock.replica.tenants.allowance import Allowance, Demand
+from raftlock.replica.tenants.near_quota import NearQuota
 from raftlock.replica.tenants.tenants import Tenant, Tenants
 from raftlock.replica.tenants.usage import Usage
 from raftlock_wire import requests as r
@@ -44,6 +45,7 @@ class Enforcement:
         self.rules: Quotas | None = None
         """None if the access file has none. Nothing is counted or checked then."""
         self._usage: Usage | None = None
+        self.near = NearQuota()
         self._task = scheduler.task(self._count, Stage.BACKGROUND, every_us=REVIEW_EVERY_US)
 
     @property
@@ -58,14 +60,17 @@ class Enforcement:
         if self._usage is not None and not (quotas and quotas.limits_usage):
             self._applier.deferred_free.add(self._usage.parts())
             self._usage = self._applier.table.ledger.meter = None
+            self.near = NearQuota()
 
     def _count(self, now_us: int) -> None:
-        """Count another slice of the table, if some of it is not counted yet."""
+        """Count another slice of the table, or else compare some counts with their quotas."""
         if self.rules is None or not self.rules.limits_usage:
             return
         usage = self._current_usage()
         usage.count_slice(self._applier.table)
-        if not usage.is_complete:
+        if usage.is_complete:
+            self.near.review(usage, self.rules, now_us)
+        else:
             self._task.wake_at(now_us + COUNT_EVERY_US)
 
     def _current_usage(self) -> Usage:

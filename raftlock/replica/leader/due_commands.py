@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from enum import Enum, auto
-from operator import countOf
 from typing import Any
 
 from raftlock.locks import LockTable, open_sweeps
@@ -78,9 +77,10 @@ class DueCommands:
         if waits:
             self._batcher.commands(waits, Hook.TIMEOUT)
         if self._counters is not None and (due or waits):
-            sessions = countOf(map(type, due), ExpireSession)
-            self._counters.expiries["session"] += sessions
-            self._counters.expiries["lock"] += len(due) - sessions
+            sessions = [table.session(one.session) for one in due if type(one) is ExpireSession]
+            self._counters.expiries["session"] += len(sessions)
+            self._counters.expiries["session_lock"] += sum([len(s.locks) for s in sessions if s])
+            self._counters.expiries["lock"] += len(due) - len(sessions)
             self._counters.expiries["wait"] += len(waits)
         for deadlock in self._leases.suspects.search(table, now_us):
             self._batcher.command(deadlock)

@@ -385,6 +385,8 @@ class Leadership:
             leases.keep_alive(session_id, ttl_ms, now_us)
         for session_id in applied.sessions_ended:
             leases.sessions.disarm(session_id)
+        if self._counters is not None and (applied.holds or applied.waits):
+            self._counters.ended(table.wall_us, applied.holds, applied.waits)
         if batch is not None:
             self._batch_applied(table, batch, applied, now_us)
         for event in applied.events:

@@ -22,6 +22,26 @@ tests:
       - {eval_time: 60s, alertname: RaftlockNoLeader}
       - {eval_time: 60s, alertname: RaftlockTwoLeaders}
 
+  - name: a principal stays near its quota through a failover and then releases, another only peaks
+    interval: 30s
+    input_series:
+      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="a", shard="1", principal="billing", quota="locks"}'
+        values: "0.85x5 stale"
+      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="b", shard="1", principal="billing", quota="locks"}'
+        values: "_x7 0.9x5 stale"
+      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="a", shard="1", principal="mail", quota="waiters"}'
+        values: "1 1 stale"
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftlockPrincipalNearQuota}
+      - eval_time: 5m30s
+        alertname: RaftlockPrincipalNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, shard: "1", principal: billing, quota: locks}
+            exp_annotations:
+              summary: "Shard 1: billing is at 90% of its quota of locks."
+              description: "At the quota, its requests for more are refused. Look for a leak with raftlock top, or raise the quota in the access file."
+      - {eval_time: 9m, alertname: RaftlockPrincipalNearQuota}
+
   - name: all nodes are dead, so that none says that it does not serve
     interval: 10s
     input_series:

@@ -147,3 +147,14 @@ def test_a_histogram_counts_what_is_at_most_each_bound(values: list[int]) -> Non
         ("+Inf", len(values)),
     ]
     assert (histogram.count, histogram.total) == (len(values), sum(values))
+
+
+@given(st.lists(st.integers(0, 20_000_000) | st.sampled_from(DURATION_US)))
+def test_ages_in_bulk_are_counted_as_one_by_one(ages: list[int]) -> None:
+    bulk, single = Histogram(DURATION_US), Histogram(DURATION_US)
+
+    bulk.observe_ages([10**9 - age for age in ages], 10**9)
+    for age in ages:
+        single.observe(age)
+
+    assert (bulk.counts, bulk.count, bulk.total) == (single.counts, single.count, single.total)
