@@ -117,14 +117,19 @@ class PageHandlers:
             from raftlock.gateways.web.views import lock
 
             await visit.confirm()
+            if not (visit.cluster or visit.is_loaded):
+                raise NotServed(unknown=False, why=visit.why_not_loaded)
             return "lock", {"lock": await lock.describe(visit, query, self._histories)}
         visits = [visit if n == visit.shard else visit.on(n) for n in range(self._router.count)]
         await together([one.confirm() for one in visits])
+        tables = [one.for_reading() for one in visits]
         if query.get("view") == "locks":
-            return "search", {"search": await search.find(visit, visits, query)}
+            if not (visit.is_sharded or visit.is_loaded):
+                raise NotServed(unknown=False, why=visit.why_not_loaded)
+            return "search", {"search": await search.find(visit, tables, query)}
         details = await visit.details() if visit.status else None
         samples, peers = (details.samples, details.peers) if details else ((), ())
-        others = [] if query.get("shard") else [one for one in visits if one is not visit]
+        others = [] if query.get("shard") else [one for one in tables if one.shard != visit.shard]
         values: dict[str, object] = {
             "set": shards.summary(visits),
             "health": nodes.health(visit, peers),

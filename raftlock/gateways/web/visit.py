@@ -43,12 +43,22 @@ class Visit:
     cluster: MembersAndActivity | None = None
     """None if the shard's node is cut off."""
     why_cut_off: str = ""
+    is_overloaded: bool = False
+    """Whether another shard has refused to answer, which says nothing about its leader."""
     status: Mapping[str, Any] = field(default_factory=dict)
     """Of the node through which the gateway reaches the shard. Empty if it reaches none."""
 
     def on(self, shard: int) -> Visit:
         """Return the same visit to another shard. `confirm` must follow."""
-        return replace(self, shard=shard, cluster=None, why_cut_off="", status={})
+        return replace(
+            self, shard=shard, cluster=None, why_cut_off="", is_overloaded=False, status={}
+        )
+
+    def for_reading(self) -> Visit:
+        """Return this visit, or one without a node if that would show held locks as free."""
+        if self.is_loaded:
+            return self
+        return replace(self.on(self.shard), why_cut_off=self.why_not_loaded)
 
     @property
     def client(self) -> ShardClient:
@@ -116,9 +126,24 @@ class Visit:
         return not denied(request, self.rights, ())
 
     @property
+    def is_cut_off(self) -> bool:
+        """Return whether the shard's node answers, but no majority confirms its leader."""
+        return bool(self.status and self.why_cut_off) and not self.is_overloaded
+
+    @property
+    def is_loaded(self) -> bool:
+        """Return False if the shard's node has not been current since it started: it may have only an old snapshot."""
+        return "never_current" not in self.status
+
+    @property
+    def why_not_loaded(self) -> str:
+        """Return what to say instead of the contents of a table that is not loaded."""
+        return f"{self.node_name} has not loaded its locks yet"
+
+    @property
     def is_behind(self) -> bool:
         """Return whether the table of the shard's node is out of date."""
-        return "never_current" in self.status or self.status.get("age_ms", 0) > BEHIND_MS
+        return not self.is_loaded or self.status.get("age_ms", 0) > BEHIND_MS
 
     async def confirm(self) -> None:
         """Get the node's status, and ask the leader for the members: a node can believe in one without a majority."""
@@ -135,6 +160,7 @@ class Visit:
             is_refusal = error.retry_after_ms or isinstance(error, InvalidCredentials | Overloaded)
             if self.is_primary and (is_refusal or not self.status):
                 raise
+            self.is_overloaded = bool(is_refusal)
             self.why_cut_off = error.why.removeprefix(self.router.label(self.shard))
 
     async def details(self, names: Sequence[str] = ()) -> Details | None:

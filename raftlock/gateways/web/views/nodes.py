@@ -41,9 +41,14 @@ class Health(NamedTuple):
 def health(visit: Visit, peers: Sequence[tuple[int, str, bool]] = ()) -> Health:
     """Judge the cluster by its leader's view, or by its node's connections to these `peers` if that is cut off."""
     status, cluster = visit.status, visit.cluster
+    if visit.is_overloaded:
+        return Health("Overloaded", "warn", [], [], status)
     if not status:
         return Health("Unreachable", "bad", [], [], status)
     asked = convert(status, NodeStatus)
+    if not visit.is_loaded:
+        # These come from its table, which is replaying the past.
+        asked = replace(asked, shard_count=1, refuses_ms=0, table_size=0, key_space_size=0)
     if cluster is None:
         nodes = [Node(asked.id, asked.address, _role(asked.role), "Cut off", "bad")]
         nodes = sorted(nodes + [_as_reached(*peer) for peer in peers])

@@ -19,6 +19,8 @@ class Shard(NamedTuple):
     leader: str | None
     """Its client address."""
     nodes_up: int | None
+    locks: int | None
+    waiters: int | None
     grants_per_s: float | None
     renewals_per_s: float | None
     refusals_per_s: float | None
@@ -37,7 +39,7 @@ def summary(visits: Sequence[Visit]) -> Summary:
     """Judge a set by its worst shards."""
     shards = [_row(visit) for visit in visits]
     if down := sum(shard.health.tone == "bad" for shard in shards):
-        return Summary(f"{down} of {len(shards)} not granting locks", "bad", shards)
+        return Summary(f"{down} of {len(shards)} unavailable", "bad", shards)
     if any(shard.health.tone != "good" for shard in shards):
         return Summary("Needs attention", "warn", shards)
     return Summary("Healthy", "good", shards)
@@ -45,6 +47,7 @@ def summary(visits: Sequence[Visit]) -> Summary:
 
 def _row(visit: Visit) -> Shard:
     judged, cluster = health(visit), visit.cluster
+    table = visit.for_reading().status
     latest = cluster.activity[-1] if cluster and cluster.activity else None
 
     def scaled(field: str, per: int) -> float | None:
@@ -57,6 +60,8 @@ def _row(visit: Visit) -> Shard:
         why=visit.why_cut_off,
         leader=next((n.address for n in judged.nodes if cluster and n.role == "Leader"), None),
         nodes_up=sum(node.tone != "bad" for node in judged.nodes) if cluster else None,
+        locks=table.get("locks"),
+        waiters=table.get("waiters"),
         grants_per_s=scaled("grants", ACTIVITY_PERIOD_S),
         renewals_per_s=scaled("renewals", ACTIVITY_PERIOD_S),
         refusals_per_s=scaled("refusals", ACTIVITY_PERIOD_S),
