@@ -1,6 +1,7 @@
 """The page of a node that has restarted alone, in a set of shards."""
 
 import asyncio
+import shutil
 
 import aiohttp
 import pytest
@@ -33,6 +34,13 @@ async def test_a_node_without_its_majority_shows_the_other_shards(tmp_path):
                 await page.shown(f"{kept} Held keeper", "shard 0 are missing", view="locks")
                 await page.shown("Held", "keeper", lock=kept)
                 await page.shown("Unavailable node 1 has not loaded its locks yet", lock=lost)
+
+                # The set does not list a new cluster at the same addresses, which must not adopt it.
+                down.kill(1)
+                for node_id in down.ids:
+                    shutil.rmtree(down.folder / f"node-{node_id}")
+                await asyncio.to_thread(down.start_all)
+                await page.shown("Shard 0 this node Not granting", "has not joined", "not formed")
 
         assert "Locks held Not loaded yet" in overview
         assert "joined" not in overview
