@@ -9,7 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from raftlock.admin.bootstrap import BootstrapError, ask_node
 from raftlock.admin.recover import CannotRecover, Old, OldNode
+from raftlock.locks.versions import RUNS_SINCE
 from raftlock.transport.blocking import connect
+from raftlock_wire.shards import shard_of
 
 CONNECT_TIMEOUT_S = 3.0
 CONNECTIONS_MAX = 64
@@ -41,9 +43,13 @@ def inherit(olds: Sequence[Old], *, shard: int, count: int) -> Old:
         old.table.session_counter + wall_us - old.table.wall_us for old in olds
     )
     table.wall_us = wall_us
+    runs = [run for old in predecessors for run in old.table.runs.copy()]
     if shard != 0:
         # etcd's keys live in shard 0 alone. The recovery would end everything else anyway.
         table.clear()
+    table.runs.replace(run for run in runs if shard_of(run.resource, count) == shard)
+    if runs:
+        table.set_version(max(table.next_version, RUNS_SINCE))
     return base._replace(
         shard=shard,
         shard_count=count,

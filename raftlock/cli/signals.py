@@ -5,7 +5,7 @@ import signal
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raftlock.client import AcquireResult, Lock
+from raftlock.client import Lock
 
 
 class Stopped(Exception):
@@ -27,9 +27,7 @@ def on_signal(number: int, function: Callable[[], object]) -> None:
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(function))
 
 
-async def unless_stopped(
-    acquire: Coroutine[Any, Any, Lock | AcquireResult],
-) -> Lock | AcquireResult:
+async def unless_stopped[Value](acquire: Coroutine[Any, Any, Value]) -> Value:
     """Run an acquire. At a terminating signal, cancel it or release its lock, and raise Stopped."""
     received: list[int] = []
     acquiring = asyncio.create_task(acquire)

@@ -9,7 +9,7 @@ import asyncio
 import builtins
 import os
 import warnings
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Self, Unpack
 
@@ -22,12 +22,14 @@ from raftlock.client.clock import client_now_us
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.core.results import AcquireResult, check_taken
 from raftlock.client.deferred import environment, records, values
-from raftlock.client.errors import LockLost, OutcomeUnknown, refusal, refusal_of
+from raftlock.client.errors import OutcomeUnknown, refusal, refusal_of
 from raftlock.client.lifetime import Lifetime
 from raftlock.client.locking.acquiring import Acquirer
 from raftlock.client.locking.blocks import Holding
+from raftlock.client.locking.decorating import finished, unfinished_kinds
 from raftlock.client.locking.lock import Lock, Reentry
 from raftlock.client.locking.nesting import Caller, Nesting, current_caller
+from raftlock.client.locking.periods import Attempt, JobOptions
 from raftlock.client.locking.running import Blocks
 from raftlock.client.locking.terms import Names, Options, Terms, terms
 from raftlock.client.net.connection import fetch_status
@@ -264,6 +266,34 @@ class AsyncClient:
         wanted = terms(resource, False, renew, **options)
         return await self.take(wanted, current_caller(wanted))
 
+    async def once_per(
+        self,
+        resource: str,
+        period: Seconds,
+        job: Callable[[Lock], Awaitable[object]],
+        **options: Unpack[JobOptions],
+    ) -> bool:
+        """Await `job(lock)` unless it has succeeded in this period, as `Client.once_per` does."""
+        attempt = Attempt(period)
+        async with self.lock(resource, **attempt.lock_options(**options)) as lock:
+            if not (await self.begin_run(attempt, lock)).due:
+                return False
+            try:
+                finished(job, await job(lock), unfinished_kinds(job))
+            except Exception:
+                await self.finish_run(attempt, lock, 1)
+                raise
+            await self.finish_run(attempt, lock, 0)
+        return True
+
+    async def begin_run(self, attempt: Attempt, lock: Lock) -> answers.RunPeriod:
+        """Internal: ask whether the job of a held lock is due."""
+        return await attempt.begin(self._dispatcher, lock)
+
+    async def finish_run(self, attempt: Attempt, lock: Lock, exit_code: int) -> None:
+        """Internal: record how a job has ended."""
+        await attempt.finish(self._dispatcher, lock, exit_code)
+
     async def take(
         self, wanted: Terms, caller: Caller, kind: type[Lock] = Lock
     ) -> Lock | AcquireResult:
@@ -328,7 +358,7 @@ class AsyncClient:
             ):
                 break
         if not isinstance(answer, LeaseTerms):
-            raise _not_held(lock) if answer.status == Status.NOT_HELD else refusal_of(answer)
+            raise lock.refused() if answer.status == Status.NOT_HELD else refusal_of(answer)
 
     async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
         """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
@@ -342,7 +372,7 @@ class AsyncClient:
             ),
         )
         if answer.status in (Status.NOT_HELD, Status.ENDING):
-            raise _not_held(lock, ending=answer.status == Status.ENDING)
+            raise lock.refused(ending=answer.status == Status.ENDING)
         if answer.status not in (Status.OK, Status.HELD):
             raise refusal_of(answer)
 
@@ -702,14 +732,6 @@ class AsyncClient:
         fields = (remaining_ms, arguments.reason(reason))
         answer = await self._dispatcher.request(RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, *fields)
         return answer.remaining_ms / 1_000
-
-
-def _not_held(lock: Lock, *, ending: bool = False) -> LockLost:
-    """Return the error for a change that the cluster refused because the lock is over or ending."""
-    if lock.forcing is not None:
-        return lock.loss()
-    why = "it was force-released" if ending else "the cluster reports that it is no longer held"
-    return LockLost(lock.resource, lock.token, why)
 
 
 def renews_locks(client: AsyncClient) -> bool:

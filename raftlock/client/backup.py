@@ -74,10 +74,13 @@ async def read_backup(client: AsyncClient, on_progress: OnProgress) -> Contents:
 
 async def _read_pages(client: AsyncClient, on_progress: OnProgress) -> Contents:
     keys: list[tuple[Any, ...]] = []
+    runs: list[Any] = []
     cursor = ""
     while True:
         page = await client._dispatcher.request(BackupPage, Op.BACKUP, cursor)
         keys += page.keys
+        runs += page.values.get("runs", ())
         on_progress(page.done, page.total)
         if not (cursor := page.cursor):
-            return Contents(dict(page.values), dict(page.settings), keys)
+            values = {**page.values, "runs": runs} if runs else dict(page.values)
+            return Contents(values, dict(page.settings), keys)

@@ -138,6 +138,11 @@ class QuotaExceeded(Refused):
     def __str__(self) -> str:
         if why := quotas.explain(self.quota, self.limit):
             return f"{self.status.name}: {why}"
+        if self.quota == quotas.JOBS:
+            return (
+                f"{self.status.name}: this principal has used up its share of the {self.limit} jobs whose "
+                "periods the cluster remembers. A job is forgotten two periods after its last run"
+            )
         if self.details[:1] == ("table_size",):
             return (
                 f"{super().__str__()}: the cluster's lock table is full. Release locks, look for leaked ones "

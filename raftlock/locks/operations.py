@@ -5,7 +5,17 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from raftlock.locks.commands import acquire, cluster, keyed, keys, leases, sessions, shards, sweeps
+from raftlock.locks.commands import (
+    acquire,
+    cluster,
+    keyed,
+    keys,
+    leases,
+    runs,
+    sessions,
+    shards,
+    sweeps,
+)
 from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
 from raftlock.locks.versions import (
@@ -13,6 +23,7 @@ from raftlock.locks.versions import (
     KEYED_SINCE,
     KEYS_SINCE,
     RECOVERY_WAIT_SINCE,
+    RUNS_SINCE,
     SETTINGS_SINCE,
     SHARDS_SINCE,
 )
@@ -139,6 +150,10 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.ChangeMetadata: Operation(LOG, P.HOLDER, leases.change_metadata, "resource token metadata",
                                since=CLAIMS_SINCE, scope=NAME, rated=True),
     r.Release:       Operation(LOG, P.HOLDER, leases.release, "resource token", scope=NAME),
+    r.BeginRun:      Operation(LOG, P.LOCK, runs.begin_run, "resource token period_ms",
+                               since=RUNS_SINCE, scope=NAME, rated=True),
+    r.FinishRun:     Operation(LOG, P.HOLDER, runs.finish_run, "resource token period_ms exit_code",
+                               since=RUNS_SINCE, scope=NAME),
     r.ForceRelease:  Operation(LOG, P.FORCE, leases.force_release, "resource token reason",
                                holds_renewals=True, scope=NAME),
 

@@ -13,6 +13,7 @@ from raftlock.locks.store.keyed import KeyedOutcomes
 from raftlock.locks.store.ledger import Ledger
 from raftlock.locks.store.name_index import NameIndex
 from raftlock.locks.store.queues import Queues
+from raftlock.locks.store.runs import Runs
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import Sessions
 
@@ -25,6 +26,8 @@ class State:
         self.stamp_us = 0
         """The lease clock of that entry (L7)."""
         self.wall_us = 0
+        self.wall_behind_us = 0
+        """For how long `wall_us` has stood still, because the leader's clock is behind the log."""
         self.version = 1
         self.next_version = 1
         """The version from the next entry on."""
@@ -40,12 +43,13 @@ class State:
         self.clear()
 
     def clear(self) -> None:
-        """Drop all grants, waiters, sessions, outcomes and keys, and any snapshot that is reading them."""
+        """Drop all grants, waiters, sessions, outcomes, runs and keys, and any snapshot of them."""
         self.ledger = Ledger()
         self.grants = Grants(self.ledger)
         self.queues = Queues(self.ledger)
         self.sessions = Sessions(self.ledger)
         self.keyed = KeyedOutcomes(self.ledger)
+        self.runs = Runs(self.ledger)
         self.forcings = Forcings()
         self.keys = KeySpace()
         self.index = NameIndex(self.grants)
@@ -119,6 +123,15 @@ class State:
         return self.sessions.get(session_id)
 
     @property
+    def calendar_us(self) -> int:
+        """Return the time that periods follow (P8).
+
+        The log's wall clock never goes back, so one leader that was years ahead stops it for years.
+        The lease clock carries this one on meanwhile.
+        """
+        return self.wall_us + self.wall_behind_us
+
+    @property
     def lock_count(self) -> int:
         return self.grants.count + self.grants.claimed.count
 
@@ -150,4 +163,5 @@ class State:
     def needs_clock(self) -> bool:
         """Return whether the log must carry the lease clock forward even while idle (L7)."""
         is_recovering = self.stamp_us < self.refuse_until_us
-        return self.grants.logged_count > 0 or is_recovering or bool(self.keyed.pages)
+        is_timed = self.keyed.pages or (self.wall_behind_us and self.runs.by_job)
+        return self.grants.logged_count > 0 or is_recovering or bool(is_timed)

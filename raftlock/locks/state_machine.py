@@ -9,6 +9,7 @@ from typing import Annotated, Any, Union
 from msgspec import DecodeError, Meta
 from msgspec.msgpack import Decoder
 
+from raftlock.locks.commands.runs import forget_runs
 from raftlock.locks.context import Applied, Context, Result
 from raftlock.locks.model import Grant, Waiter
 from raftlock.locks.operations import OPERATIONS, Handler
@@ -22,6 +23,7 @@ from raftlock.locks.versions import (
     KNOWN,
     MANY_SESSIONS_SINCE,
     OWNERS_SINCE,
+    RUNS_SINCE,
     UnknownCommand,
     UnknownVersion,
 )
@@ -99,6 +101,10 @@ class LockTable(State):
         """
         check(index > self.applied_index, "entries are applied in order, each once")
         check(stamp_us >= self.stamp_us and wall_us >= self.wall_us, "log time does not go back")
+        if wall_us > self.wall_us:
+            self.wall_behind_us = 0
+        elif self.version >= RUNS_SINCE:
+            self.wall_behind_us += stamp_us - self.stamp_us
         self.applied_index, self.stamp_us, self.wall_us = index, stamp_us, wall_us
         applied = Applied()
         handlers, transitions = self.versions[self.version].handlers, applied.transitions
@@ -121,6 +127,8 @@ class LockTable(State):
             applied.compact.append(_compact(answers, token_before, self.token))
         if self.keyed.pages:
             applied.names += self.keyed.forget_overdue(stamp_us) // _FORGOTTEN_PER_NAME
+        if self.runs.by_job:
+            forget_runs(self, applied)
         if self.grants.new_names:
             self.index.bound()
         if self.version < OWNERS_SINCE:
@@ -190,7 +198,7 @@ class LockTable(State):
         parts += [*self.grants.buckets, *self.index.parts(), *self.keyed.parts()]
         claimed = self.grants.claimed
         parts += [claimed.pages, *claimed.buckets.values(), *self.queues.names_by_bucket.values()]
-        parts += [claimed.page_numbers, self.grants.key_leases, self.keys.by_key]
+        parts += [claimed.page_numbers, self.grants.key_leases, self.keys.by_key, self.runs.by_job]
         if changes := self.changes:
             parts += changes.sessions.values()
         if stream := self.stream:

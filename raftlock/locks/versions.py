@@ -4,7 +4,7 @@ All nodes must apply a log identically, so new behaviour takes effect only from 
 logged SetVersion. A version stays here as long as a log or a snapshot of it may have to be read.
 """
 
-KNOWN = (1, 6, 7, 8, 9, 10, 11, 12)
+KNOWN = (1, 6, 7, 8, 9, 10, 11, 12, 13)
 """A new cluster starts at 1. No release has written 2 to 5."""
 
 OWNERS_SINCE = 6
@@ -41,6 +41,8 @@ LARGE_REVISIONS_SINCE = 11
 """The ring of key events keeps its newest revision, and does not count what events replace or delete."""
 KEYED_SINCE = 12
 """An acquire with an idempotency key is one command, and needs a session only if it waits."""
+RUNS_SINCE = 13
+"""Jobs that run once in a period, and the calendar clock that periods follow."""
 
 
 class UnknownCommand(Exception):

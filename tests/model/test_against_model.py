@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftlock.locks import VERSIONS, LockTable, open_sweeps
-from raftlock.locks.versions import KEYED_SINCE
+from raftlock.locks.versions import KEYED_SINCE, RUNS_SINCE
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.requests import from_fields
 from tests.model.logs import FIRST_TOKEN, NAMES
@@ -95,6 +95,17 @@ class Tables(RuleBasedStateMachine):
         """Acquire by a nonce, which may be that of a session."""
         fields = (bytes([nonce]) * 16, ((name, 1, 1),), "o", 300, wait, None)
         self._apply(Op.ACQUIRE_KEYED, *fields, caller=caller)
+
+    @precondition(lambda self: self.table.version >= RUNS_SINCE)
+    @rule(
+        name=names,
+        caller=callers,
+        op=st.sampled_from([Op.BEGIN_RUN, Op.FINISH_RUN]),
+        last=st.sampled_from([0, 0, 1_500]),
+    )
+    def run(self, name, caller, op, last):
+        """Begin a run after some wait, or finish it with some exit code."""
+        self._apply(op, name, self._token(name, False)[0], 1_000, last, caller=caller)
 
     @rule(session=sessions, slot=slots, n=ns)
     def cancel(self, session: int, slot: int, n: int) -> None:

@@ -232,6 +232,10 @@ class LoneNode:
         asked = [one for prefix in ("order", "job") for one in _keyed_acquires(prefix).items()]
         return [f"{name} {self.ask(Op.ACQUIRE_KEYED, *fields)[1:]!r}" for name, fields in asked]
 
+    def runs(self) -> list[str]:
+        """Return what the table remembers of jobs that run once in a period."""
+        return sorted(map(repr, self.replica.table.runs.copy()))
+
     def close(self) -> None:
         """Stop in good order: nothing that was applied is missing from the audit."""
         self.replica.stop()
@@ -303,6 +307,7 @@ VIEWS = {
     "claims": LoneNode.claims,
     "keys": LoneNode.keys,
     "keyed": LoneNode.keyed,
+    "runs": LoneNode.runs,
 }
 """A golden directory has a text file for each of these that its build had."""
 
@@ -420,6 +425,20 @@ def _use_keyed(node: LoneNode, prefix: str) -> None:
             node.ask(Op.RELEASE, fields[1][0][0], answer[4])
 
 
+def _use_runs(node: LoneNode, prefix: str) -> None:
+    """Leave a success with a skip, a failure, a run that outlasts its period, and a forgotten one."""
+    session = node.ask(Op.OPEN_SESSION, f"{prefix} runs".encode().ljust(16), 300_000)[3]
+    jobs = [("done", 7 * DAY_MS, 0)] * 2 + [("failed", DAY_MS, -9), ("long", 1_000, None), ("short", 1_000, 0)]  # fmt: skip
+    for slot, (name, period_ms, exit_code) in enumerate(jobs):
+        name = f"{prefix}/{name}"
+        token = node.ask(Op.ACQUIRE, session, slot, 1, name, "cron", DAY_MS, 0, None)[4]
+        is_due = node.ask(Op.BEGIN_RUN, name, token, period_ms, 10)[3]
+        if exit_code is not None:
+            if is_due:
+                node.ask(Op.FINISH_RUN, name, token, period_ms, exit_code)
+            node.ask(Op.RELEASE, name, token)
+
+
 def _depend_on_version(node: LoneNode, prefix: str) -> None:
     """Do what versions 10 and 11 apply differently, without asserting how."""
     nonces = [f"{prefix} version {i}".encode().ljust(16) for i in range(3)]
@@ -451,6 +470,7 @@ def _work(node: LoneNode, prefix: str) -> int:
     _claim(node, prefix)
     _depend_on_version(node, prefix)
     _use_keyed(node, prefix)
+    _use_runs(node, prefix)
     nonces = [(prefix.encode() + bytes([i])).ljust(16) for i in range(4)]
     sessions = [node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces]
     for i in range(200):

@@ -38,6 +38,7 @@ RELEASES = sorted(path.name for path in GOLDEN.iterdir())
 WITH_CLAIMS = [name for name in RELEASES if (GOLDEN / name / "claims.txt").exists()]
 WITH_KEYS = [name for name in RELEASES if (GOLDEN / name / "keys.txt").exists()]
 WITH_KEYED = [name for name in RELEASES if (GOLDEN / name / "keyed.txt").exists()]
+WITH_RUNS = [name for name in RELEASES if (GOLDEN / name / "runs.txt").exists()]
 
 
 def expected(release: str) -> dict[str, Any]:
@@ -54,6 +55,7 @@ def test_each_release_has_a_golden_directory() -> None:
     assert 8 in [expected(name)["opens_to"]["version"] for name in WITH_CLAIMS]
     assert {9, 10, 11} <= {expected(name)["opens_to"]["version"] for name in WITH_KEYS}
     assert 12 in [expected(name)["opens_to"]["version"] for name in WITH_KEYED]
+    assert 13 in [expected(name)["opens_to"]["version"] for name in WITH_RUNS]
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -112,6 +114,19 @@ def test_a_gateway_gets_the_same_outcomes_for_its_idempotency_keys(release, tmp_
         b"order refused",
     }
     assert (waiters, is_forgotten) == (["waits"], True)
+
+
+@pytest.mark.parametrize("release", WITH_RUNS)
+def test_jobs_have_the_same_runs_and_their_audit(release, tmp_path):
+    """Those of "order" come from the snapshot, and those of "job" from the log."""
+    runs = shown(copy_of(GOLDEN / release / "data", tmp_path / "runs"), "runs")
+
+    assert runs == (GOLDEN / release / "runs.txt").read_text().splitlines()
+    assert audited(release, tmp_path) >= {
+        (operation, f"{prefix}/done", is_after)
+        for operation in ("begin_run", "finish_run")
+        for prefix, is_after in (("order", False), ("job", True))
+    }
 
 
 def audited(release, tmp_path):

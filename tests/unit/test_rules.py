@@ -11,7 +11,7 @@ RULES = (
     *(f"L{i}" for i in range(1, 12)),
     *(f"R{i}" for i in range(1, 11)),
     *("T1", "T2"),
-    *(f"P{i}" for i in range(1, 8)),
+    *(f"P{i}" for i in range(1, 9)),
     *("S1", "S2", "S3", "S4"),
     *map(str, (*range(6, 15), 16, 17, 18)),
 )

@@ -12,6 +12,7 @@ import pytest
 
 from bench.commands.against import commit_of, importing, source_of
 from raftlock.client import Client
+from raftlock.locks.versions import KNOWN
 from raftlock.replica.access.principals import digest_of
 from raftlock.transport.tls import calling
 from tests import issuer
@@ -132,9 +133,9 @@ class Site(ShardSet):
         return closing(Caller(Http(port, calling(self.signer.ca)), bearer))
 
     def has_switched(self, shard):
-        """Return whether every node of a shard has switched to version 12."""
+        """Return whether every node of a shard has switched to the latest version."""
         logged = (events(log_of(shard, i), "version_raised") for i in shard.ids)
-        return all(12 in [event["version"] for event in found] for found in logged)
+        return all(max(KNOWN) in [event["version"] for event in found] for found in logged)
 
 
 @pytest.fixture

@@ -260,6 +260,14 @@ class LeaseTerms(Answer, kw_only=True):
     ttl_ms: int
 
 
+class RunPeriod(Answer, kw_only=True):
+    """The answer to BEGIN_RUN."""
+
+    due: bool
+    """False if the job has succeeded in this period."""
+    start_us: int
+
+
 class Checked(Answer, kw_only=True):
     """OK or OFFERED."""
 

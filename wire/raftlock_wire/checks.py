@@ -180,6 +180,7 @@ def _cursor(field: str, value: Any, _previous: Any) -> None:
 
 _ACQUIRE_KEY = {"session": _number, "slot": _integer(0, limits.SLOTS_MAX - 1), "n": _number}
 _GRANT = {"resource": _resource, "token": _number}
+_JOB = {**_GRANT, "period_ms": _integer(limits.PERIOD_MS_MIN, limits.PERIOD_MS_MAX)}
 _TERMS = {
     "owner": _owner,
     "ttl_ms": _ttl_or_zero,
@@ -275,6 +276,8 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "reason": _reason,
     },
     Op.CONFIRM_SHARD: {"reason": _reason},
+    Op.BEGIN_RUN: {**_JOB, "waited_ms": _integer(0)},
+    Op.FINISH_RUN: {**_JOB, "exit_code": _integer(-255, (1 << 32) - 1)},
     Op.NODE_DETAILS: {"resources": _resources},
 }
 """For each request that a client may send: the fields after its code and id, in order."""

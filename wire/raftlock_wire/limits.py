@@ -46,6 +46,10 @@ SESSION_TTL_MS_MIN = 1_000
 SESSION_TTL_MS_MAX = 300_000
 SESSION_TTL_MS_DEFAULT = 10_000
 WAIT_MS_MAX = 24 * 3_600_000
+PERIOD_MS_MIN = 1_000
+PERIOD_MS_MAX = 28 * 24 * 3_600_000
+JOBS_MAX = 100_000
+"""Jobs whose latest run is remembered for one principal. All principals together stay below twice this."""
 RENEW_ITEMS_MAX = 1_000
 LIST_PAGE_MAX = 1_000
 AUDIT_PAGE_MAX = 1_000

@@ -69,6 +69,10 @@ class Op(IntEnum):
     """An acquire that its idempotency key identifies. Only a gateway sends it."""
     NODE_DETAILS = 64
     """What the web page shows of the node that is asked, beyond its status."""
+    BEGIN_RUN = 67
+    """Ask whether the job of a held lock is due in this period (P8)."""
+    FINISH_RUN = 68
+    """Record the job's exit code."""
 
     LINK = 63
     """The hello of a gateway, whose requests then state their senders."""

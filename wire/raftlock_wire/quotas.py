@@ -6,6 +6,8 @@ SESSIONS = "principal_sessions"
 TTL = "principal_ttl_ms"
 RATE = "principal_requests_per_second"
 """This one is a reason of OVERLOADED, so that every client backs off and retries."""
+JOBS = "jobs"
+"""A principal's share of `JOBS_MAX`, which no access file changes."""
 
 _ADVICE = {
     LOCKS: "Release a lock or cancel a wait",

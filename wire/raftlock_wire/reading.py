@@ -206,6 +206,7 @@ ANSWERS: dict[int, dict[int, Reader]] = {
     Op.RENEW: {Status.OK: listing(answers.Renewed, "items", _lease, count_min=1)},
     Op.CHANGE_TTL: _ok(answers.LeaseTerms, Status.HELD),
     Op.CHANGE_METADATA: _ok(answers.MetadataSerial, Status.HELD),
+    Op.BEGIN_RUN: _ok(answers.RunPeriod),
     Op.RELEASE: _ok(answers.Released),
     Op.FORCE_RELEASE: _ok(answers.Forced),
     Op.CHECK: _ok(answers.Checked, Status.OFFERED),

@@ -240,6 +240,18 @@ class ChangeMetadata(LeaseRequest, tag=int(Op.CHANGE_METADATA)):
     metadata: Metadata | None
 
 
+class BeginRun(LeaseRequest, tag=int(Op.BEGIN_RUN)):
+    period_ms: int
+    waited_ms: int
+    """How long ago the client wanted to run the job."""
+
+
+class FinishRun(LeaseRequest, tag=int(Op.FINISH_RUN)):
+    period_ms: int
+    exit_code: int
+    """0 is a success. A negative one is the signal that ended the job."""
+
+
 class ForceRelease(LeaseRequest, tag=int(Op.FORCE_RELEASE)):
     reason: str
     now: bool

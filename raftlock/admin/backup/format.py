@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
+from raftlock.locks.store.runs import Run
 from raftlock.server.config.addresses import split_advertised
 from raftlock_wire import limits
 from raftlock_wire.keys import Key, Value
@@ -45,7 +46,7 @@ class SavedKey(Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fi
     version: _Count
 
 
-class Backup(Struct, frozen=True, forbid_unknown_fields=True):
+class Backup(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A cluster's state at one log index, without its locks and sessions."""
 
     cluster_id: str
@@ -63,6 +64,7 @@ class Backup(Struct, frozen=True, forbid_unknown_fields=True):
     """Of the locks, sessions and leases that existed while the backup was taken."""
     settings: dict[str, int | str]
     keys: list[SavedKey]
+    runs: list[Run] = []
 
     @property
     def shards(self) -> Sequence[Backup]:
@@ -70,7 +72,7 @@ class Backup(Struct, frozen=True, forbid_unknown_fields=True):
         return (self,)
 
 
-class ShardBackup(Backup, frozen=True, forbid_unknown_fields=True):
+class ShardBackup(Backup, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The state of one shard of a set."""
 
     peer_addresses: Annotated[list[str], Meta(max_length=limits.MEMBERS_MAX)]
@@ -105,7 +107,8 @@ type AnyBackup = Backup | SetBackup
 type Pages = tuple[Mapping[str, Any], Mapping[str, Any], Sequence[tuple[Any, ...]]]
 """The values, settings and keys that one leader sent."""
 
-_VERSIONS: Mapping[type[AnyBackup], int] = {Backup: 1, SetBackup: 2}
+_KINDS: Mapping[int, type[AnyBackup]] = {1: Backup, 2: SetBackup, 3: Backup, 4: SetBackup}
+"""By format version. Versions 3 and 4 have runs."""
 
 
 def from_pages(shards: Sequence[Pages]) -> AnyBackup:
@@ -132,7 +135,8 @@ def from_pages(shards: Sequence[Pages]) -> AnyBackup:
 def encode(backup: AnyBackup) -> bytes:
     """Return the bytes of a backup."""
     body = msgspec.msgpack.encode(backup)
-    head = _HEAD.pack(MAGIC, _VERSIONS[type(backup)], len(body))
+    version = 1 + isinstance(backup, SetBackup) + 2 * any(shard.runs for shard in backup.shards)
+    head = _HEAD.pack(MAGIC, version, len(body))
     checksum = hashlib.sha256(head)
     checksum.update(body)
     return b"".join((head, body, checksum.digest()))
@@ -141,7 +145,7 @@ def encode(backup: AnyBackup) -> bytes:
 def decode(data: bytes) -> AnyBackup:
     """Return the backup in these bytes. Raise BadBackup."""
     version, body = _open_envelope(data)
-    kind = next((kind for kind, its in _VERSIONS.items() if its == version), None)
+    kind = _KINDS.get(version)
     if kind is None:
         raise TooNew(f"format version {version}")
     try:

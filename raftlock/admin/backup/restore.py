@@ -7,7 +7,7 @@ from raftlock.admin.recover import Old, OldNode
 from raftlock.locks import AUTO, LockTable, UnknownVersion, setting_problem
 from raftlock.locks.commands.cluster import CHANGEABLE
 from raftlock.locks.model import Settings
-from raftlock.locks.versions import KEYS_SINCE
+from raftlock.locks.versions import KEYS_SINCE, RUNS_SINCE
 from raftlock_wire.ids import NodeId, Term
 from raftlock_wire.keys import KeyValue
 from raftlock_wire.limits import AUDIT_FULL_UNSTATED
@@ -36,6 +36,8 @@ def old_state(backup: Backup) -> Old:
         raise TooNew(f"state machine version {backup.version}") from error
     if backup.keys and backup.version < KEYS_SINCE:
         raise BadBackup(f"the backup is invalid: version {backup.version} has no keys")
+    if backup.runs and backup.version < RUNS_SINCE:
+        raise BadBackup(f"the backup is invalid: version {backup.version} has no runs")
     table.initialised = True
     table.applied_index, table.wall_us = backup.index, backup.wall_us
     table.token, table.session_counter = backup.token, backup.session_counter
@@ -45,6 +47,7 @@ def old_state(backup: Backup) -> Old:
         revisions = (saved.create_revision, saved.mod_revision, saved.version)
         table.keys.replace(saved.key, KeyValue(saved.key, saved.value, *revisions, 0))
     table.ledger.size += table.keys.size
+    table.runs.replace(backup.runs)
     return Old(
         table=table,
         longest_ttl_ms=backup.longest_ttl_ms,

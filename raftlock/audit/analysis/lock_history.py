@@ -113,6 +113,11 @@ class Holding(Claimed):
     """Acquires refused with HELD while this was the oldest grant."""
     metadata: dict[str, str] | None = None
     """What its metadata was last changed to, if it was changed."""
+    period: str | None = None
+    """The start of the period, if it was taken for a job that runs once in each."""
+    skipped: bool | None = None
+    exit_code: int | None = None
+    """The job's, or the negated signal that ended it. None if it was not reported."""
 
     @property
     def forced(self) -> Force | None:
@@ -156,6 +161,7 @@ type Episode = Holding | Waiting
 
 _HOLDER_OPERATIONS = frozenset(
     {"renew", "change_ttl", "change_metadata", "force_release", "release", "expire", "end"}
+    | {"begin_run", "finish_run"}
 )
 
 
@@ -272,6 +278,16 @@ class LockHistory:
             grant.note(grant.changes, Change(time=row["time"], metadata=grant.metadata))
         yield from ()
 
+    def _begin_run(self, row: Row) -> Iterator[Episode]:
+        if row["status"] == "OK" and (grant := self._grant_of(row)).exit_code is None:
+            grant.period, grant.skipped = row["period"], row["skipped"]
+        yield from ()
+
+    def _finish_run(self, row: Row) -> Iterator[Episode]:
+        if row["status"] == "OK" and (grant := self._grant_of(row)).exit_code != 0:
+            grant.exit_code = row["exit_code"]
+        yield from ()
+
     def _force(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
             force = Force(
@@ -327,6 +343,8 @@ _HANDLERS: dict[str, Callable[[LockHistory, Row], Iterator[Episode]]] = {
     "renew": LockHistory._renew,
     "change_ttl": LockHistory._change_ttl,
     "change_metadata": LockHistory._change_metadata,
+    "begin_run": LockHistory._begin_run,
+    "finish_run": LockHistory._finish_run,
     "deadlock": LockHistory._deadlock,
     "force_release": LockHistory._force,
     "release": LockHistory._release,

@@ -237,6 +237,9 @@ class _Batch:
         if answer[1] == _OK:
             if self._owners is not None:
                 row["owner"] = self._owners.popleft()
+            if kind is r.BeginRun:
+                due, start_us = answer[3:]
+                row |= {"period": iso(start_us), "skipped": not due}
             if kind is r.LoggedRenew or kind is r.ChangeTtl:
                 self._current.add(request.token)
         if not request.resource:

@@ -209,6 +209,8 @@ def _holding(holding: Holding) -> str:
     if holding.end == OPEN:
         verb = "still holds the lock" if holding.accepted else f"{verb} and may be using it"
     parts = [f"{_clock(began)}  {who} {verb}{_how_long(began, holding.until)}"]
+    if holding.period or holding.exit_code is not None:
+        parts.append(_run(holding))
     if holding.end == FORCED:
         parts.append(f"force-released {_by(holding.forced)}")
     elif holding.end != OPEN:
@@ -233,6 +235,18 @@ def _holding(holding: Holding) -> str:
         parts.append(f"{counted(holding.refused, 'acquire')} refused meanwhile")
     parts.append(f"token {holding.token}")
     return "; ".join(parts)
+
+
+def _run(holding: Holding) -> str:
+    """Say what became of a job that runs once in a period."""
+    period = f"the period from {_clock(holding.period)}" if holding.period else "its period"
+    code = holding.exit_code
+    if holding.skipped:
+        return f"skipped: {period} was done"
+    if code is None:
+        return f"began the job for {period}" + ("" if holding.end == OPEN else ": no outcome")
+    how = f"killed by signal {-code}" if code < 0 else f"exit code {code}"
+    return f"ran the job for {period}: {how}"
 
 
 def _from_elsewhere(holding: Holding) -> str:

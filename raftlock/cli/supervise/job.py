@@ -37,9 +37,11 @@ def grace_s(ttl_s: float) -> float:
     return min(GRACE_MAX_S, ttl_s / 5)
 
 
-async def run_job(command: Sequence[str], lock: Lock, grace: float, standby: Standby) -> Outcome:
+async def run_job(
+    command: Sequence[str], lock: Lock, grace: float, standby: Standby, variables: dict[str, str]
+) -> Outcome:
     """Run a command under a lock, and return when nothing is left of it."""
-    variables = {"RAFTLOCK_TOKEN": str(lock.token), "RAFTLOCK_RESOURCE": lock.resource}
+    variables = {**variables, "RAFTLOCK_TOKEN": str(lock.token), "RAFTLOCK_RESOURCE": lock.resource}
     if not hasattr(os, "killpg"):
         return await _run_alone(command, variables, lock, grace)
     try:

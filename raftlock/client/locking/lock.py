@@ -196,6 +196,13 @@ class Lock:
         """Internal: return the exception that says why the lock ended."""
         return LockLost(self.resource, self.token, self.why_lost, self.forcing)
 
+    def refused(self, *, ending: bool = False) -> LockLost:
+        """Internal: return the error for a request that found the lock over, or ending."""
+        if self.forcing is not None:
+            return self.loss()
+        why = "it was force-released" if ending else "the cluster reports that it is no longer held"
+        return LockLost(self.resource, self.token, why)
+
     async def release(self) -> None:
         """Release the lock. This does nothing if it was already released.
 

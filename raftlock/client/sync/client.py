@@ -19,8 +19,10 @@ from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, Asy
 from raftlock.client.core.results import AcquireResult, check_taken
 from raftlock.client.deferred import environment, records, values
 from raftlock.client.errors import ClientClosed
+from raftlock.client.locking.decorating import finished, unfinished_kinds
 from raftlock.client.locking.lock import Lock
 from raftlock.client.locking.nesting import Caller, current_caller
+from raftlock.client.locking.periods import Attempt, JobOptions
 from raftlock.client.locking.terms import Names, Options, Terms, terms
 from raftlock.client.sync.blocks import SyncHolding
 from raftlock.client.sync.lock import SyncLock
@@ -257,6 +259,36 @@ class Client:
     ) -> SyncLock | AcquireResult:
         """Like `acquire`, including `wait`, but return an `AcquireResult` instead of None or `Deadlock`."""
         return self._take(terms(resource, False, renew, **options), SyncLock)
+
+    def once_per(
+        self,
+        resource: str,
+        period: Seconds,
+        job: Callable[[SyncLock], object],
+        **options: Unpack[JobOptions],
+    ) -> bool:
+        """Call `job(lock)` unless it has succeeded in this period on any host. Return whether it ran.
+
+        `period` is from a second to four weeks. A job fails by raising. The options `ttl`, `wait`,
+        `owner` and `metadata`, and the errors, are those of `lock`, but `wait` defaults to one period.
+        """
+        attempt = Attempt(period)
+        with self.lock(resource, **attempt.lock_options(**options)) as lock:
+            if not self._ask(AsyncClient.begin_run, attempt, lock._lock).due:
+                return False
+            try:
+                finished(job, job(lock), unfinished_kinds(job))
+            except SystemExit as leaving:
+                # Scripts commonly end with `sys.exit(0)`.
+                self._ask(
+                    AsyncClient.finish_run, attempt, lock._lock, int(leaving.code not in (0, None))
+                )
+                raise
+            except Exception:
+                self._ask(AsyncClient.finish_run, attempt, lock._lock, 1)
+                raise
+            self._ask(AsyncClient.finish_run, attempt, lock._lock, 0)
+        return True
 
     def _take(self, wanted: Terms, kind: type[SyncLock]) -> SyncLock | AcquireResult:
         engine = self._running()

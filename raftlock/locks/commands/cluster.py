@@ -52,8 +52,9 @@ def recover(state: State, request: Recover, context: Context) -> Answer:
     """End every lock, lease and session, and refuse new ones until the old ones are over (T2)."""
     state.token = max(state.token + 1, state.wall_us, request.token_floor)
     state.refuse_until_us = request.refuse_until_us
-    keys = state.keys
+    keys, runs = state.keys, state.runs.copy()
     state.clear()
+    state.runs.replace(runs)
     context.session = None
     if state.version >= KEYS_SINCE:
         keep_unleased(state, keys)

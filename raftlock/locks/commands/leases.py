@@ -50,7 +50,7 @@ def release(state: State, request: Release, context: Context) -> Answer:
     if grant.principal != context.principal:
         return Forbidden(id=request.id, why=ANOTHER_PRINCIPAL)
     granting.remove(state, grant, _RELEASED, context.applied, limits.STEPS_PER_COMMAND_MAX)
-    _audit(grant, context.applied)
+    audit_grant(grant, context.applied)
     # A lock that lives with its session is not renewed, so only an event can tell its holder that
     # another connection has released it (L9).
     is_foreign = not grant.ttl_ms and grant.address != context.address
@@ -59,7 +59,7 @@ def release(state: State, request: Release, context: Context) -> Answer:
     return Released(id=request.id)
 
 
-def _audit(grant: Grant, applied: Applied) -> None:
+def audit_grant(grant: Grant, applied: Applied) -> None:
     """Tell the audit what a successful command does not say of its grant."""
     applied.owners.append(grant.owner)
     if type(grant) is ClaimGrant and not is_exclusive(grant.claims):
@@ -67,7 +67,7 @@ def _audit(grant: Grant, applied: Applied) -> None:
         applied.note(Effect.CLAIMS, grant.claims)
 
 
-def _to_change(state: State, request: LeaseRequest, context: Context) -> Grant | Answer:
+def grant_to_change(state: State, request: LeaseRequest, context: Context) -> Grant | Answer:
     """Return the grant that a holder asks to change, or the refusal."""
     grant = state.lookup(request.resource, request.token)
     if grant is None or grant.token != request.token:
@@ -87,7 +87,7 @@ def _to_change(state: State, request: LeaseRequest, context: Context) -> Grant |
 
 def change_ttl(state: State, request: ChangeTtl, context: Context) -> Answer:
     """Restart a lease with another TTL, if its rev is the one that the client knows."""
-    grant = _to_change(state, request, context)
+    grant = grant_to_change(state, request, context)
     if isinstance(grant, Answer):
         return grant
     if grant.rev != request.rev:
@@ -95,13 +95,13 @@ def change_ttl(state: State, request: ChangeTtl, context: Context) -> Answer:
             id=request.id, status=int(Status.HELD), rev=grant.rev, ttl_ms=grant.ttl_ms
         )
     changed = _restart(state, grant, request.ttl_ms, context.applied)
-    _audit(grant, context.applied)
+    audit_grant(grant, context.applied)
     return LeaseTerms(id=request.id, rev=changed.rev, ttl_ms=changed.ttl_ms)
 
 
 def change_metadata(state: State, request: ChangeMetadata, context: Context) -> Answer:
     """Replace a grant's metadata, unless a later change came first. The lease is not affected."""
-    before = _to_change(state, request, context)
+    before = grant_to_change(state, request, context)
     if isinstance(before, Answer):
         return before
     grant = before if type(before) is ClaimGrant else granting.with_claims(before, before.claims)
@@ -114,7 +114,7 @@ def change_metadata(state: State, request: ChangeMetadata, context: Context) -> 
         context.applied.transitions.append((Transition.METADATA_CHANGED, changed))
     elif (request.serial, request.metadata) != (grant.serial, grant.metadata):
         return MetadataSerial(id=request.id, status=int(Status.HELD), serial=grant.serial)
-    _audit(grant, context.applied)
+    audit_grant(grant, context.applied)
     return MetadataSerial(id=request.id, serial=request.serial)
 
 
@@ -123,7 +123,7 @@ def logged_renew(state: State, request: LoggedRenew, context: Context) -> LeaseA
     grant = state.lookup(request.resource, request.token)
     if grant is not None and grant.token == request.token and grant.state is not GrantState.ENDING:
         grant = _restart(state, grant, grant.ttl_ms, context.applied)
-        _audit(grant, context.applied)
+        audit_grant(grant, context.applied)
     return queries.renewal_answer(state, grant, request.resource, request.token)
 
 
@@ -163,7 +163,7 @@ def force_release(state: State, request: ForceRelease, context: Context) -> Answ
     grant = state.lookup(request.resource, request.token)
     if grant is None or grant.token != request.token:
         return queries.not_held(state, request, grant)
-    _audit(grant, context.applied)
+    audit_grant(grant, context.applied)
     if state.version >= CLAIMS_SINCE and (request.now or grant.state is not GrantState.ENDING):
         forcing = Forcing(
             token=grant.token,

@@ -21,6 +21,7 @@ from raftlock.locks.model import (
 )
 from raftlock.locks.state import State
 from raftlock.locks.store.encoding import Stored, decode_all
+from raftlock.locks.store.runs import run_size
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.size import LOCK_SIZE
 from raftlock.locks.store.wait_queue import WaitQueue
@@ -29,6 +30,7 @@ from raftlock.locks.versions import (
     INCREMENTS_SINCE,
     KEY_SHARES_SINCE,
     KEYS_SINCE,
+    RUNS_SINCE,
     SIZE_SINCE,
 )
 from raftlock_wire.codec import array_header
@@ -38,7 +40,7 @@ from raftlock_wire.own import pack_own
 
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
 CLAIMED, FORCINGS, KEY_SPACE, KEY_LEASES, KEYS, KEY_EVENTS, PLACEMENT = range(10, 17)
-KEYED_FIRST, KEYED_PAGE = 17, 18
+KEYED_FIRST, KEYED_PAGE, CALENDAR, RUNS = range(17, 21)
 FORMATS = 1, 2, 3, 4, 5, 6
 """1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size.
 4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk. 5 adds the key space,
@@ -132,6 +134,16 @@ def key_space(state: State) -> Iterator[bytes]:
     )
 
 
+def runs(state: State, *, in_order: bool = False) -> Iterator[bytes]:
+    """Return the chunks of the runs as they are now, whenever they are taken. An increment has all."""
+    if state.version < RUNS_SINCE:
+        return iter(())
+    kept = state.runs.copy()
+    if in_order:
+        kept.sort(key=lambda run: (run.resource, run.period_ms))
+    return chain([pack_own((CALENDAR, state.wall_behind_us))], _in_parts(RUNS, kept, run_size))
+
+
 def _in_parts[T](
     kind: int,
     records: list[T],
@@ -205,6 +217,7 @@ def canonical(state: State) -> Iterator[bytes]:
     yield from placement(state)
     yield from key_space(state)
     yield from keyed(state)
+    yield from runs(state, in_order=True)
     yield order(state)
 
 

@@ -124,15 +124,17 @@ def increment_pays(state: State, file_size: int) -> bool:
     pages = state.grants.claimed.pages
     rewritten = sum([len(pages.get(number, ())) for number in changes.claimed_pages])
     keyed = takewhile(lambda page: page.number >= changes.keyed_from, reversed(state.keyed.pages))
-    rewritten += sum([len(page.stored) for page in keyed]) + _key_records(state)
+    rewritten += sum([len(page.stored) for page in keyed]) + _rewritten(state)
     return changes.count + rewritten <= count * share and file_size <= full_size * (1 + share)
 
 
 def item_count(state: State) -> int:
-    """Return how many locks, waiters, sessions, keyed outcomes and records of the key space there are."""
-    others = len(state.keyed.by_nonce) + _key_records(state)
+    """Return how many locks, waiters, sessions, keyed outcomes, runs and key records there are."""
+    others = len(state.keyed.by_nonce) + _rewritten(state)
     return state.lock_count + state.waiter_count + state.session_count + others
 
 
-def _key_records(state: State) -> int:
-    return len(state.keys.by_key) + len(state.keys.ring) + len(state.grants.key_leases)
+def _rewritten(state: State) -> int:
+    """Return how many records every increment has in full."""
+    keys = len(state.keys.by_key) + len(state.keys.ring) + len(state.grants.key_leases)
+    return keys + len(state.runs.by_job)

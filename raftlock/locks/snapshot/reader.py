@@ -15,6 +15,7 @@ from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import grant_size, number_of
 from raftlock.locks.store.keyed import page_size
 from raftlock.locks.store.queues import waiter_size
+from raftlock.locks.store.runs import Run, Runs, run_size
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import SESSION_BUCKETS, outcome
 from raftlock.locks.store.wait_queue import WaitQueue
@@ -111,6 +112,11 @@ class SnapshotLoader[Table: State]:
             case chunks.KEYED_PAGE:
                 number, opened_us, nonces, stored = convert(fields, _KeyedPage)
                 table.keyed.load_page(number, opened_us, zip(nonces, stored, strict=True))
+            case chunks.CALENDAR:
+                (table.wall_behind_us,) = convert(fields, tuple[int])
+                table.runs = Runs(table.ledger)
+            case chunks.RUNS:
+                self._take_runs(*fields)
             case chunks.SESSION:
                 self._take_session(_session(fields))
             case chunks.NO_SESSION:
@@ -169,6 +175,12 @@ class SnapshotLoader[Table: State]:
         else:
             space.ring.add(convert(records, list[KeyEvent]))
 
+    def _take_runs(self, runs: Any) -> None:
+        table, stated = self._table, self._table.size
+        for run in convert(runs, list[Run]):
+            table.runs.put(run)
+        table.ledger.size = stated
+
     def _take_session(self, session: Session) -> None:
         self._drop_session(session.session_id)
         sessions = self._table.sessions
@@ -192,7 +204,7 @@ def measure(state: State) -> int:
     """Return the table's size, counted from its records. Older snapshots do not state it."""
     size = sum(session.size for session in state.sessions) + sum(map(grant_size, state.grants))
     size += state.keys.size + sum(map(grant_size, state.grants.key_leases.values()))
-    size += sum(map(page_size, state.keyed.pages))
+    size += sum(map(page_size, state.keyed.pages)) + sum(map(run_size, state.runs.copy()))
     waiting = (session.slots[slot].of for session in state.sessions for slot in session.waiting)
     return size + sum(waiter_size(one) for one in waiting if isinstance(one, Waiter))
 

@@ -6,6 +6,7 @@ for the first time, it keeps the old value. Everything else is read from the liv
 
 import copy
 from collections.abc import Generator, Iterable, Iterator, MutableMapping
+from itertools import chain
 from typing import Any
 
 from raftlock.locks.model import ClaimGrant
@@ -49,7 +50,7 @@ class SnapshotStream:
         self._head, self._order = chunks.head(state), chunks.order(state)
         self._forcings = chunks.forcings(state)
         self._placement = chunks.placement(state)
-        self._key_space = chunks.key_space(state)
+        self._in_full = chain(chunks.key_space(state), chunks.runs(state))
         self._keyed = chunks.keyed(state, keyed_from)
         self._old_grants: list[dict[str, Stored | None]] = [{} for _ in state.grants.buckets]
         """By bucket: what the resources that have changed had at the index."""
@@ -133,7 +134,7 @@ class SnapshotStream:
         yield from self._stream_sessions()
         yield from self._forcings
         yield from self._placement
-        for chunk in self._key_space:
+        for chunk in self._in_full:
             self._work += len(chunk) // _KEY_BYTES_PER_UNIT
             yield chunk
         for chunk in self._keyed:

@@ -21,6 +21,8 @@ REMEMBERED_SIZE = 150
 SESSION_SIZE = 1_200
 KEYED_SIZE = 200
 """The outcome of a keyed acquire, beside the bytes of its stored form."""
+RUN_SIZE = 600
+"""The latest run of a job that runs once in a period, beside its name."""
 PAIR_SIZE = 120
 """The two string objects and the dict entry of one pair of metadata."""
 TEXT_INCLUDED = 96

@@ -1,8 +1,8 @@
 """The backups that clients are reading from a leader, a page at a time.
 
 A recovery ends every lock and session, so a backup holds none of them. It holds the counters, the
-settings and the keys without a lease, all as of the first page. Only the longest TTL needs a pass
-over the table. That pass reads the live table, so it misses only leases that end meanwhile.
+settings, the keys without a lease and the jobs' runs, all as of the first page. Only the longest TTL
+needs a pass over the table. That pass reads the live table, so it misses only leases that end meanwhile.
 """
 
 from collections.abc import Iterator
@@ -12,6 +12,7 @@ from raftlock.locks import LockTable
 from raftlock.locks.keys.reads import busy
 from raftlock.locks.placement import Placement
 from raftlock.locks.queries import ttl_slices
+from raftlock.locks.store.runs import Run
 from raftlock.replica.clients.frames import overloaded
 from raftlock.replica.leader.queries import settings_of
 from raftlock_wire import limits
@@ -21,6 +22,8 @@ from raftlock_wire.requests import ReadBackup
 
 SCAN_WORK_MAX = 2_000
 """Sessions and grants whose TTLs one page examines, which takes about two milliseconds."""
+RUNS_PER_PAGE = 250
+"""Even with the longest names, they stay below the size of a page of keys."""
 _SLICE_WORK = 2
 _EXPIRED = "the backup was idle for too long, or the leader has changed"
 
@@ -33,6 +36,7 @@ class _Backup:
     settings: dict[str, int | str]
     keys: list[KeyValue]
     """Including those with a lease. The records are immutable, so this list is the copy."""
+    runs: list[Run]
     ttls: Iterator[list[int]]
     lease_count: int
     used_us: int
@@ -51,6 +55,11 @@ class _Backup:
                 if size >= limits.BACKUP_PAGE_SIZE_MAX:
                     break
         return page, position
+
+    def runs_from(self, position: int) -> list[Run]:
+        """Return a page of runs, whose positions follow those of the keys."""
+        first = position - len(self.keys)
+        return self.runs[first : first + RUNS_PER_PAGE] if first >= 0 else []
 
     def scan(self) -> bool:
         """Examine some more TTLs. Return whether that was the last of them."""
@@ -103,16 +112,21 @@ class Backups:
         if backup is None or not at.isdecimal():
             return Refused(id=request.id, cause="expired", why=_EXPIRED)
         backup.used_us = now_us
-        start = min(int(at), len(backup.keys))
+        copied_count = len(backup.keys) + len(backup.runs)
+        start = min(int(at), copied_count)
         keys, position = backup.keys_from(start)
-        # A page either copies keys or examines TTLs, so that its turn stays short.
+        runs = backup.runs_from(start)
+        position += len(runs)
+        # A page either copies records or examines TTLs, so that its turn stays short.
         is_last = position == start and backup.scan()
         if is_last:
             del self._open[name]
-        total = len(backup.keys) + backup.lease_count
+        total = copied_count + backup.lease_count
+        values = {**backup.values, "longest_ttl_ms": backup.longest_ttl_ms}
         return BackupPage(
             id=request.id,
-            values={**backup.values, "longest_ttl_ms": backup.longest_ttl_ms},
+            # On every page, so that a client that does not know runs fails, and does not drop them.
+            values={**values, "runs": runs} if backup.runs else values,
             settings=backup.settings,
             keys=keys,
             done=total if is_last else min(total, position + backup.scanned),
@@ -141,6 +155,7 @@ class Backups:
             },
             settings=settings_of(table, audit_full=self._audit_full),
             keys=table.keys.unordered(),
+            runs=table.runs.copy(),
             ttls=ttl_slices(table),
             lease_count=table.session_count + table.lock_count + len(table.grants.key_leases),
             used_us=now_us,

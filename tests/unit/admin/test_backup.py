@@ -116,7 +116,7 @@ BAD = {
     "bytes instead of": GOLDEN + b"\n",
     "checksum does not match": GOLDEN.replace(b"second", b"Second"),
     "not a raftlock backup": b"\x1f\x8b" + GOLDEN,
-    "too new for this release (format version 3)": sealed(3, b"anything"),
+    "too new for this release (format version 5)": sealed(5, b"anything"),
     "too new for this release (state machine version 99)": encode(replace(BACKUP, version=99)),
     "too new for this release (the setting later)": encode(replace(BACKUP, settings={"later": 1})),
     "slots_max cannot be 0": encode(replace(BACKUP, settings={"slots_max": 0})),

@@ -16,9 +16,11 @@ from raftlock.admin.backup.restore import old_states
 from raftlock.admin.recover import CannotRecover, OldNode, begin, read_old, refuse_for_us
 from raftlock.admin.succession import check_stopped, inherit
 from raftlock.locks import Placement
+from raftlock.locks.snapshot.reader import measure
 from raftlock.storage import OsDisk, Store, StoreConfig
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import Write
+from raftlock_wire.shards import shard_of
 from tests.unit.admin.test_backup import ADDRESSES, BACKUP, SECOND_US, WEEK_US, raftlock, sealed
 from tests.unit.admin.test_recovery import entries, old_disk
 from tests.verification.disks.simulated import SimDisk
@@ -59,6 +61,24 @@ def recover(tmp_path, backup, *flags):
         backup = replace(backup, wall_us=wall_us)
     (file := tmp_path / "old.backup").write_bytes(encode(backup))
     return raftlock("recover", "--from", file, "--data-dir", tmp_path / "new", *ADDRESSES, *flags)
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("version", [3, 4])
+def test_the_runs_of_a_golden_backup_move_to_the_shards_of_their_names(version, count):
+    data = (Path(__file__).parents[2] / f"storage/backups/format-{version}.backup").read_bytes()
+    backup, names = decode(data), [f"job:{n}" for n in range(8)]
+    shards = [
+        restored(old_states(backup), shard, count, wall_us=backup.wall_us).table
+        for shard in range(count)
+    ]
+
+    assert sealed(version, data[28:-32]) == data == encode(backup)
+    assert [sorted((run.resource, run.succeeded) for run in one.runs.copy()) for one in shards] == [
+        [(name, name != "job:0") for name in names if shard_of(name, count) == shard]
+        for shard in range(count)
+    ]
+    assert [one.size for one in shards] == [measure(one) for one in shards]
 
 
 # The format

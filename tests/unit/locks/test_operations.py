@@ -14,9 +14,11 @@ from raftlock_wire.requests import (
     Acquire,
     AcquireClaims,
     AcquireKeyed,
+    BeginRun,
     ChangeMetadata,
     ChangeSetting,
     EndDeadlock,
+    FinishRun,
     Release,
     ReplaceShard,
     SetShards,
@@ -70,6 +72,7 @@ def test_each_version_has_the_commands_that_it_was_released_with() -> None:
     }
     assert VERSIONS[10].handlers.keys() ^ VERSIONS[9].handlers.keys() == {SetShards, ReplaceShard}
     assert VERSIONS[12].handlers.keys() ^ VERSIONS[11].handlers.keys() == {AcquireKeyed}
+    assert VERSIONS[13].handlers.keys() ^ VERSIONS[12].handlers.keys() == {BeginRun, FinishRun}
     assert eighth ^ seventh == {AcquireClaims, ChangeMetadata, EndDeadlock}
 
 

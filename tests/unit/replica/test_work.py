@@ -127,6 +127,8 @@ REQUESTS = {
     r.CompactKeys: lambda node: [(node.table.keys.get(b"k/5").mod_revision,)],
     r.ChangeTtl: lambda node: [(*node.lease("stays"), HOUR_MS, node.grant("stays").rev)],
     r.ChangeMetadata: lambda node: [(*node.lease("full"), 1, {"k": "v"})],
+    r.BeginRun: lambda node: [(*node.lease("stays"), HOUR_MS, 0)],
+    r.FinishRun: lambda node: [(*node.lease("stays"), HOUR_MS, 0)],
     r.LoggedRenew: lambda node: [node.lease("stays"), ("orphans/first", 1)],
     r.AcquireClaims: acquires,
     r.AcquireKeyed: keyed_acquires,
@@ -282,7 +284,8 @@ def wide_requests(node, kind):
         for k, op in OPERATIONS.items()
         if op.handler
         and {"token", "slot"} & set(k.__struct_fields__)
-        and not issubclass(k, r.Genesis)
+        # Runs are refused on these shared grants, before any work for their names.
+        and not issubclass(k, r.Genesis | r.BeginRun | r.FinishRun)
     ],
     ids=lambda kind: kind.__name__,
 )

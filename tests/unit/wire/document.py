@@ -95,7 +95,7 @@ def number(text: str) -> int:
     return (1 << 53) - 1 if text == "2^53-1" else int(text.replace(",", ""))
 
 
-_NUMBER = r"(?:2\^53-1|\d[\d,]*\d|\d)"
+_NUMBER = r"(?:2\^53-1|-?\d[\d,]*\d|\d)"
 
 
 def ranges(text: str) -> tuple[tuple[int, int], ...]:

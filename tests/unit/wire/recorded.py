@@ -514,6 +514,26 @@ def _metadata(r: Recorder) -> None:
     r.ask("change metadata by another principal", Op.CHANGE_METADATA, "leader", token + 1, 1, None)
 
 
+def _runs(r: Recorder) -> None:
+    session = r.session()
+    job = ("report", r.acquire("", (session, 0, 1), "report")[4], 3_600_000)
+    terms = ([("shared", 1, 0)], "me", 10_000, 0, None, ())
+    shared = r.ask("", Op.ACQUIRE_CLAIMS, session, 1, 1, *terms)[4]
+    r.ask("finish a run that has not begun", Op.FINISH_RUN, *job, 0)
+    r.ask("begin a run", Op.BEGIN_RUN, *job, 0)
+    r.ask("finish a run", Op.FINISH_RUN, *job, 0)
+    r.ask("begin a run whose period is done", Op.BEGIN_RUN, *job, 0)
+    r.served.command((int(Op.SET_SETTINGS), 0, {"table_size_max": 1_000}))
+    r.ask("begin a run without room", Op.BEGIN_RUN, *job[:2], 60_000, 0)
+    r.ask("", Op.FORCE_RELEASE, *job[:2], "stuck", False)
+    r.ask("begin a run of what is ending", Op.BEGIN_RUN, *job, 0)
+    r.ask("begin a run of a shared lock", Op.BEGIN_RUN, "shared", shared, job[2], 0)
+    r.connect(1, principal="another")
+    for verb, op in (("begin", Op.BEGIN_RUN), ("finish", Op.FINISH_RUN)):
+        r.ask(f"{verb} a run of what is not held", op, "other", *job[1:], 0)
+        r.ask(f"{verb} another principal's run", op, *job, 0)
+
+
 def _told_why(r: Recorder) -> None:
     token = r.acquire("", (r.session(), 0, 1), "job", ttl_ms=0)[4]
     r.ask("", Op.FORCE_RELEASE, "job", token, "operator", False)
@@ -610,6 +630,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _quotas: Recorder,
     _shards: lambda: Recorder(version=10, shard=0),
     _short_wait: lambda: Recorder(version=11),
+    _runs: lambda: Recorder(version=13),
     _details: lambda: Recorder(3),
 }
 

@@ -49,6 +49,8 @@ USUAL: dict[Op, Message] = {
     Op.BACKUP: (31, 31, ""),
     Op.CONFIRM_SHARD: (61, 61, "power loss"),
     Op.REPLACE_SHARD: (60, 60, 1, f"{1:032x}", f"{2:032x}", "its disks are lost"),
+    Op.BEGIN_RUN: (67, 67, "report", 1_800_000_000_000_001, 3_600_000, 20),
+    Op.FINISH_RUN: (68, 68, "report", 1_800_000_000_000_001, 3_600_000, 3),
     Op.NODE_DETAILS: (64, 64, ("order:1",)),
 }
 

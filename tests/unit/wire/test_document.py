@@ -68,6 +68,8 @@ INTERNAL = {
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
 IN_RANGES = {
+    "PERIOD_MS_MIN",
+    "PERIOD_MS_MAX",
     "ACTIVITY_PERIODS_MAX",
     "ADDRESS_SIZE_MAX",
     "AUDIT_PAGE_MAX",

@@ -48,6 +48,8 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.SHORTEN_RECOVERY_WAIT: (23, 1, 0, "all clients are stopped"),
     Op.TRANSFER_LEADER: (29, 1, 2, 1, "kernel update"),
     Op.ACQUIRE_CLAIMS: (24, 1, 5, 0, 1, (("gpus", 3, 8),), "me", 10_000, 0, None, ()),
+    Op.BEGIN_RUN: (67, 1, "report", 7, 1_000, 0),
+    Op.FINISH_RUN: (68, 1, "report", 7, 1_000, 0),
     Op.CHANGE_METADATA: (25, 1, "order:1", 7, 1, None),
     Op.DESCRIBE: (26, 1, "order:1", "", 100, False),
     Op.WATCH: (27, 1, 1, True, "", None),

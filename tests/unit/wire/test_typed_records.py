@@ -78,6 +78,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.ClaimsGranted, Op.ACQUIRE_CLAIMS, "OK"),
     (answers.ClaimHeld, Op.ACQUIRE_CLAIMS, "HELD"),
     (answers.Deadlocked, Op.ACQUIRE_CLAIMS, "DEADLOCK"),
+    (answers.RunPeriod, Op.BEGIN_RUN, "OK"),
     (answers.MetadataSerial, Op.CHANGE_METADATA, "OK HELD"),
     (answers.Description, Op.DESCRIBE, "OK"),
     (answers.DescriptionWithKeys, Op.DESCRIBE, "OK"),

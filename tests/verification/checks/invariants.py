@@ -28,6 +28,7 @@ SAFETY: dict[str, str] = {
     "all or nothing": "a grant or waiter is under all of its names or under none (P3)",
     "queue served": "no waiter that could be served is left waiting, and nobody is refused by a holder that is gone (P4)",
     "real deadlock": "a waiter that is told DEADLOCK could not have been served even if all others had finished (P6)",
+    "once a period": "no run begins for a period after its success was recorded, and none is skipped before (P8)",
     "watches are exact": "a watcher gets the holders at one index, then every change once and in log order (P7)",
     "key watches are exact": "a watch of keys gets every event once, in order and in whole revisions, or is truthfully told that they are compacted",
     "revisions grow": "only a stale read shows a revision below one that was acknowledged, and each holder of an etcd lock has a larger one than the last",

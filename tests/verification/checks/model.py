@@ -101,6 +101,7 @@ class ModelChecks:
             (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
         )
         self._compare("keyed outcomes", len(table.keyed.by_nonce), len(state.keyed))
+        self._compare("jobs", table.runs.by_job.keys(), state.runs.keys())
         space, keys = table.keys, state.keys
         self._compare(
             "revision, floor, keys and leases",

@@ -32,6 +32,7 @@ from raftlock_wire.status import Status
 from tests.verification.checks import deadlocks
 from tests.verification.checks.claims import Asked, Holdings, Key
 from tests.verification.checks.invariants import Violation
+from tests.verification.checks.runs import RunChecks
 from tests.verification.sim import claim_situations, key_situations, table_situations
 from tests.verification.sim.world.world import World
 
@@ -56,6 +57,7 @@ class TableChecks:
         self.digests: dict[int, bytes] = {}
         """Index to the digest of the table after it, for some indexes."""
         self.holdings = Holdings()
+        self._runs = RunChecks(world)
         self.asked: dict[int, Asked] = {}
         """By token, for every grant of the run."""
         self.granted: dict[Key, int] = {}
@@ -99,6 +101,7 @@ class TableChecks:
         if first:
             commands = sum(map(len, applied.answers))
             assert self._command_count == commands, "the checks see every command"
+            self._runs.entry(table)
             self._applied_first(table, groups, applied)
         if index % DIGEST_EVERY == 0:
             self.same_digest(table, index)
@@ -118,6 +121,7 @@ class TableChecks:
         known = self._precondition(table, request)
         lengths = {name: len(getattr(context.applied, name)) for name in _CHECKED}
         answer = handler(table, request, context)
+        self._runs.command(table, request, answer)
         if type(request) is AcquireKeyed:
             for situation in table_situations.of_keyed(answer):
                 self._world.saw(situation)

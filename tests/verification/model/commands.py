@@ -7,6 +7,7 @@ from unittest.mock import ANY
 
 from msgspec import to_builtins
 
+from raftlock.locks.commands import runs
 from raftlock.locks.store import keyed, size
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, Op, Transition
@@ -21,6 +22,7 @@ from tests.verification.model.records import (
     Forcing,
     Keyed,
     Request,
+    Run,
     Session,
     Slot,
 )
@@ -37,6 +39,8 @@ FORCINGS_SINCE = 8
 BOTH_FORCINGS_SINCE = 11
 KEYS_SINCE = 9
 MANY_SESSIONS_SINCE = 10
+RUNS_SINCE = 13
+MONDAY_US = 345_600_000_000
 AUTO = "auto"
 
 
@@ -54,6 +58,8 @@ class Model(KeyCommands):
         """Ended sessions that still count in the table's size."""
         self._pages: dict[int, int] = {}
         """When each page of keyed outcomes was opened, by its number."""
+        self.calendar_us = 0
+        """The time that periods follow."""
         self._handlers: dict[int, Callable[..., Answer | None]] = {
             Op.OPEN_SESSION: self._open_session,
             Op.CLOSE_SESSION: self._close_session,
@@ -64,6 +70,8 @@ class Model(KeyCommands):
             Op.CHANGE_TTL: self._change_ttl,
             Op.CHANGE_METADATA: self._change_metadata,
             Op.RELEASE: self._release,
+            Op.BEGIN_RUN: self._begin_run,
+            Op.FINISH_RUN: self._finish_run,
             Op.FORCE_RELEASE: self._force_release,
             Op.LOGGED_RENEW: self._logged_renew,
             Op.EXPIRE_LOCK: self._expire_lock,
@@ -88,13 +96,16 @@ class Model(KeyCommands):
 
     def begin_entry(self, index: int, stamp_us: int, wall_us: int) -> None:
         """Advance to the next log entry."""
+        stands_still = wall_us == self._wall_us and self._next_version >= RUNS_SINCE
+        self.calendar_us = self.calendar_us + stamp_us - self._stamp_us if stands_still else wall_us
         self._index, self._stamp_us, self._wall_us = index, stamp_us, wall_us
         self.version = self._next_version
         self.events, self.transitions, self.expired = [], [], []
         self.key_changes, self._key_work, self._entry_steps = [], 0, 0
 
     def end_entry(self) -> None:
-        """Forget old keyed outcomes, and apply the defaults of a version that the entry has raised."""
+        """Forget old outcomes and runs, and apply the defaults of a version that was raised."""
+        self._forget_runs()
         for page, opened_us in list(self._pages.items())[: keyed.FORGOTTEN_PAGES_MAX]:
             if self._stamp_us >= opened_us + keyed.PAGE_KEPT_US:
                 del self._pages[page]
@@ -131,7 +142,7 @@ class Model(KeyCommands):
         self.token = max(self.token + 1, self._wall_us, token_floor)
         self._refuse_until_us = refuse_until_us
         keys = self._recovered_keys() if self.version >= KEYS_SINCE else Keys()
-        self.state = State(settings=self.state.settings, keys=keys)
+        self.state = State(settings=self.state.settings, keys=keys, runs=self.state.runs)
         self._slots.clear()
         self._unswept.clear()
         self._pages.clear()
@@ -167,7 +178,8 @@ class Model(KeyCommands):
         sessions = len(state.sessions) + len(self._unswept)
         keys = state.keys.size + size.LOCK_SIZE * len(state.keys.leases)
         outcomes = sum(one.size for one in state.keyed.values())
-        return size.SESSION_SIZE * sessions + acquires + slots + keys + outcomes
+        jobs = sum(size.RUN_SIZE + size.text_size(name) for name, _ in state.runs)
+        return size.SESSION_SIZE * sessions + acquires + slots + keys + outcomes + jobs
 
     @property
     def _size_limit(self) -> int:
@@ -570,3 +582,52 @@ class Model(KeyCommands):
         self._end(grant, Transition.FORCED if grant.ending else Transition.EXPIRED)
         if grant.offer or grant.cut:
             self._tell(grant, Event.LOST)
+
+    # Once a period (P8)
+
+    def _begin_run(self, resource: str, token: int, period_ms: int, waited_ms: int) -> Answer:
+        if refusal := self._refuse_change(resource, token):
+            return refusal
+        grant, period_us = self.state.grants[token], period_ms * 1_000
+        if grant.offer or grant.claim(resource).limit != 1:
+            return (Status.BAD_REQUEST, True, "token", ANY)
+        last = self.state.runs.get((resource, period_ms))
+        if last is None and (refusal := self._table_full() or self._share_of_jobs_full()):
+            return refusal
+        since_us = self.calendar_us + min(30_000_000, period_us // 2) - MONDAY_US
+        now, asked = since_us // period_us, (since_us - waited_ms * 1_000) // period_us
+        known = [last] if last and last.number <= now + 1 else []
+        if last and (last.token == token or (known and last.succeeded and last.number >= asked)):
+            return (Status.OK, True, not last.succeeded, MONDAY_US + last.number * period_us)
+        number = max(asked, now - 1, *(run.number for run in known))
+        start_us, principal = MONDAY_US + number * period_us, (last or grant).principal
+        run = Run(principal, token, number, False, start_us + 2 * period_us)
+        self.state.runs[resource, period_ms] = run
+        return (Status.OK, True, True, start_us)
+
+    def _share_of_jobs_full(self) -> Answer | None:
+        halves = sum(1 + (run.principal == self._principal) for run in self.state.runs.values())
+        is_full = halves + 2 > 2 * limits.JOBS_MAX
+        return (Status.QUOTA_EXCEEDED, False, "jobs", limits.JOBS_MAX) if is_full else None
+
+    def _finish_run(self, resource: str, token: int, period_ms: int, exit_code: int) -> Answer:
+        grant, run = self.state.held(resource, token), self.state.runs.get((resource, period_ms))
+        if grant is None:
+            return self.state.not_held(resource, token)
+        if grant.principal != self._principal:
+            return FORBIDDEN
+        if run is None or run.token != token:
+            return (Status.BAD_REQUEST, True, "token", ANY)
+        if not exit_code:
+            self.state.runs[resource, period_ms] = run._replace(succeeded=True)
+        return DONE
+
+    def _forget_runs(self) -> None:
+        state, now_us = self.state, self.calendar_us
+        ends = sorted((run.kept_until_us, *job) for job, run in state.runs.items())
+        for until_us, name, period_ms in ends[: runs.FORGOTTEN_RUNS_MAX]:
+            if until_us <= now_us:
+                run = state.runs.pop((name, period_ms))
+                if state.holders(name) or state.queue(name):
+                    later_us = now_us + period_ms * 1_000
+                    state.runs[name, period_ms] = run._replace(kept_until_us=later_us)

@@ -149,6 +149,17 @@ class Keyed(NamedTuple):
         return size.KEYED_SIZE + len(pack((self.acquire.principal, bytes(8), self.status, detail)))
 
 
+class Run(NamedTuple):
+    """The latest run of a job that runs once in a period."""
+
+    principal: str
+    token: int
+    number: int
+    """Of its period."""
+    succeeded: bool
+    kept_until_us: int
+
+
 class Forcing(NamedTuple):
     """Who force-released a grant, and why."""
 

@@ -14,7 +14,16 @@ from raftlock_wire import limits
 from raftlock_wire.messages import ListBy
 from raftlock_wire.status import Status
 from tests.verification.model.key_space import Keys, Lease
-from tests.verification.model.records import Acquire, Answer, Claim, Forcing, Keyed, Session, Timer
+from tests.verification.model.records import (
+    Acquire,
+    Answer,
+    Claim,
+    Forcing,
+    Keyed,
+    Run,
+    Session,
+    Timer,
+)
 
 type Position = tuple[Any, ...]
 """A sort key for the infos of one LIST."""
@@ -59,11 +68,13 @@ class State:
     keys: Keys = field(default_factory=Keys)
     keyed: dict[bytes, Keyed] = field(default_factory=dict)
     """By nonce."""
+    runs: dict[tuple[str, int], Run] = field(default_factory=dict)
+    """By resource and period."""
 
     def copy(self) -> State:
         """Return a copy that later commands do not affect."""
         parts = dict(self.sessions), dict(self.grants), list(self.waiters), dict(self.settings)
-        return State(*parts, self.forcings, self.keys, dict(self.keyed))
+        return State(*parts, self.forcings, self.keys, dict(self.keyed), dict(self.runs))
 
     def is_orphan(self, grant: Acquire) -> bool:
         """Return whether a grant is bound to a session that has ended. Reads do not show it."""

@@ -24,10 +24,12 @@ SMALL: Bounds = {
           STEPS_PER_COMMAND_MAX=(2, 2, 4, 500), TURN_WORK_MAX=(40, 400, 2_000),
           STEPS_PER_ENTRY_MAX=(3, 8, 5_000),
           TURN_FRAMES_FEW=(0, 3, 1_000), TURN_SHARE=(16, 512), TURN_RENEWALS_MAX=(1, 10, 1_000),
+          JOBS_MAX=(1, 100_000, 100_000),
           FORCINGS_KEPT_MAX=(3, 1_000), WATCH_CHANGES_MAX=(1, 3, 1_000),
           WATCH_HISTORY_SIZE_MAX=(2_000, 4 << 20), WATCH_BACKLOG_SIZE_MAX=(2_000, 8 << 20),
           WATCH_HISTORY_BURST_MAX=(5, 10_000, 10_000)),
 
+    **_of("raftlock.locks.commands.runs", FORGOTTEN_RUNS_MAX=(1, 100)),
     **_of("raftlock.locks.commands.sweeps", SWEEP_STEPS_AT_ONCE=(1, 6, 500)),
     # A page must be able to scan a whole leaf, or its cursor would never advance.
     **_of("raftlock.locks.listing", PAGE_STEPS_MAX=(7, 4_000), SCAN_STEPS_MAX=(10, 20_000)),

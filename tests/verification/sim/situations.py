@@ -106,6 +106,7 @@ SITUATIONS: tuple[str, ...] = (
     "several clients rely on one name",
     "a holder changes its metadata",
     "a change of metadata is refused for its serial",
+    "a job is skipped, because its period is done",
     "a description is continued on a further page",
     # Deadlocks
     "a waiter waits for its own grant",

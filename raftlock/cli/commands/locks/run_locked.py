@@ -6,6 +6,7 @@ This module only reads the arguments, so that the supervisor starts before the c
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.lazy import importing
@@ -45,6 +46,20 @@ def _files(context: click.Context, param: click.Parameter, incomplete: str) -> l
 @claim_options
 @acquiring_options
 @click.option(
+    "--once-per",
+    "period",
+    type=Duration("1s", "4w"),
+    help="Run COMMAND only if it has not succeeded on any host in this period, from 1s to 4w. --wait then defaults to one period, at most 24h.",
+)
+@click.option(
+    "--skip-exit-code",
+    type=Integer(0, 255),
+    default=0,
+    show_default=True,
+    metavar="CODE",
+    help="The exit code if --once-per finds the period done.",
+)
+@click.option(
     "--min-hold",
     type=Duration("0", "24h"),
     default="0",
@@ -72,6 +87,8 @@ def lock(
     limit: int | None,
     weight: int | None,
     others: tuple[str, ...],
+    period: float | None,
+    skip_exit_code: int,
     min_hold: float,
     busy_exit_code: int,
     quiet: bool,
@@ -99,30 +116,43 @@ def lock(
     With --and, all names are granted at once under one token, and RAFTLOCK_RESOURCE is the first. If the lock is
     force-released, raftlock says by whom and why.
 
-    With --json, a failure to acquire or keep the lock is also printed as a JSON object.
+    With --once-per, periods follow the cluster's clock in UTC, and weeks start on Monday. COMMAND gets the start of
+    its period in RAFTLOCK_PERIOD. If this host crashes between a success and its record, COMMAND runs again.
+
+    With --json, a skip or a failure to acquire or keep the lock is also printed as a JSON object.
 
     \b
     Example:
       raftlock lock nightly --ttl 30s --wait 5m -- ./backup.sh --full
       raftlock lock --limit 5 --wait forever partner-api -- ./sync.sh
       raftlock lock account:1 --and account:2 --wait 5s -- ./transfer.sh
-      raftlock lock --min-hold 55m --busy-exit-code 0 --quiet hourly -- ./job
+      raftlock lock report --once-per 1h -- ./report.sh
 
     \b
     Exit codes, besides those of COMMAND:
       69   the cluster is unreachable, has no leader or cannot grant locks
-      70   the lock was lost while COMMAND was running
+      70   the lock was lost while COMMAND was running, or before its success was recorded
       75   the lock is held by someone else (see --busy-exit-code)
       126  COMMAND cannot be executed
       127  COMMAND was not found
     """
     del as_json  # `fail` reads this flag from the context
+    given = {
+        name
+        for name in ("wait", "skip_exit_code")
+        if click.get_current_context().get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
+    if period is None and "skip_exit_code" in given:
+        raise click.UsageError("--skip-exit-code needs --once-per")
+    if period is not None and (shared or limit is not None or min_hold):
+        raise click.UsageError("--once-per excludes --shared, --limit and --min-hold")
 
     with importing():
         standby = Standby()
         click.get_current_context().call_on_close(standby.close)
         from raftlock.cli.commands.locks.acquiring import claims_of
         from raftlock.cli.commands.locks.under_lock import run_under_lock
+        from raftlock.client.locking.periods import default_wait_s
 
     run_under_lock(
         command,
@@ -132,9 +162,11 @@ def lock(
         timeout=timeout,
         owner=owner,
         ttl=ttl,
-        wait=wait,
+        wait=wait if period is None or "wait" in given else default_wait_s(period),
         metadata=metadata,
         min_hold=min_hold,
         busy_code=busy_exit_code,
         quiet=quiet,
+        period=period,
+        skip_code=skip_exit_code,
     )

@@ -3,18 +3,24 @@
 import asyncio
 import contextlib
 import os
-from collections.abc import Sequence
+import sys
+from collections.abc import Awaitable, Sequence
+from datetime import UTC, datetime
 from typing import NamedTuple, NoReturn
+
+import click
 
 from raftlock.cli.commands.locks.acquiring import named, refuse, wait_for
 from raftlock.cli.connect import connect, run
-from raftlock.cli.output import EXIT_NOT_ACQUIRED, die_of, fail, warn
+from raftlock.cli.output import EXIT_NOT_ACQUIRED, die_of, emit, fail, warn
 from raftlock.cli.signals import on_signal, unless_stopped
 from raftlock.cli.supervise.job import PASSED_ON, grace_s, run_job
 from raftlock.cli.supervise.standby import Standby
 from raftlock.cli.supervise.supervisor import Outcome
 from raftlock.client import AcquireResult, AsyncClient, Claim, Forcing, Lock, RaftlockError
+from raftlock.client.locking.periods import Attempt
 from raftlock.client.owners import default_owner
+from raftlock_wire.answers import RunPeriod
 
 EXIT_LOST = 70
 """The lock was lost while the command ran, and the command was ended."""
@@ -30,6 +36,8 @@ class Ended(NamedTuple):
     names: Sequence[str]
     grace: float
     forcing: Forcing | None = None
+    unrecorded: str = ""
+    """Why the success of a job with a period may not have been recorded."""
 
 
 def run_under_lock(
@@ -46,10 +54,13 @@ def run_under_lock(
     min_hold: float = 0.0,
     busy_code: int = EXIT_NOT_ACQUIRED,
     quiet: bool = False,
+    period: float | None = None,
+    skip_code: int = 0,
 ) -> NoReturn:
     """Run a command under a lock and exit as it did, or say why the lock was not acquired."""
+    attempt = None if period is None else Attempt(period)
 
-    async def main() -> Ended | AcquireResult:
+    async def main() -> Ended | AcquireResult | RunPeriod:
         async with connect(endpoints, timeout, owner or default_owner()) as client:
             acquiring = wait_for(
                 client,
@@ -63,24 +74,51 @@ def run_under_lock(
             held = await unless_stopped(acquiring)
             if isinstance(held, AcquireResult):
                 return held
-            return await _supervise(client, held, command, grace_s(ttl), standby)
+            variables = {}
+            if attempt is not None:
+                begun = await unless_stopped(client.begin_run(attempt, held))
+                if not begun.due:
+                    await _release(held)
+                    return begun
+                variables["RAFTLOCK_PERIOD"] = _start_of(begun)
+            outcome = await run_job(command, held, grace_s(ttl), standby, variables)
+            return await _conclude(client, held, outcome, grace_s(ttl), attempt)
 
     ended = run(main())
+    name = claims if isinstance(claims, str) else claims[0].resource
+    if isinstance(ended, RunPeriod):
+        _report_skip(name, _start_of(ended), quiet)
+        sys.exit(skip_code)
     if isinstance(ended, AcquireResult):
-        name = claims if isinstance(claims, str) else claims[0].resource
         refuse(name, ended, wait, busy_code=busy_code, quiet=quiet)
     _exit_as(ended)
 
 
-async def _supervise(
-    client: AsyncClient, held: Lock, command: Sequence[str], grace: float, standby: Standby
+def _start_of(period: RunPeriod) -> str:
+    return f"{datetime.fromtimestamp(period.start_us / 1e6, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _report_skip(name: str, start: str, quiet: bool) -> None:
+    """Tell a person or a program that the period is done. Cron would mail any output."""
+    if click.get_current_context().params.get("as_json"):
+        emit(True, {"status": "SKIPPED", "resource": name, "period": start}, "")
+    elif sys.stderr.isatty() and not quiet:
+        warn(f"skipped: {name!r} has already succeeded in the period from {start}")
+
+
+async def _conclude(
+    client: AsyncClient, held: Lock, outcome: Outcome, grace: float, attempt: Attempt | None
 ) -> Ended:
-    """Run a command for as long as a lock is held, and then release the lock."""
+    """Record the outcome of a job that has a period, and release its lock."""
     names = [claim.resource for claim in held.claims]
-    outcome = await run_job(command, held, grace, standby)
     if outcome.lost or held.overtaken:
         held.release_later()
         return Ended(outcome._replace(lost=True), names, grace, await _forcing(client, held))
+    if attempt is not None:
+        why = await _why_failed(client.finish_run(attempt, held, outcome.code))
+        if why and not outcome.code:
+            held.release_later()
+            return Ended(outcome, names, grace, unrecorded=why)
     await _release(held)
     return Ended(outcome, names, grace, held.forcing)
 
@@ -109,7 +147,7 @@ def _exit_as(ended: Ended) -> NoReturn:
 
 def _report(ended: Ended) -> None:
     """Say what happened to the job, unless it simply ended. Exit if the lock was lost."""
-    outcome, names, grace, forcing = ended
+    outcome, names, grace, forcing, unrecorded = ended
     if outcome.error:
         warn(outcome.error)
     if outcome.ended:
@@ -129,6 +167,9 @@ def _report(ended: Ended) -> None:
             status="LOST",
             **details,
         )
+    if unrecorded:
+        message = f"the command succeeded, but that may not have been recorded, so it may run again: {unrecorded}"
+        fail(message, EXIT_LOST, answered=False, status="UNRECORDED")
     if forcing is not None:
         warn(
             f"the lock {named(names)} was {forcing}; the command finished before the lease expired"
@@ -144,10 +185,17 @@ def _some(processes: Sequence[str]) -> str:
 
 async def _release(lock: Lock) -> None:
     """Release the lock. A failure is only a warning, since the command's exit code must be kept."""
-    releasing = asyncio.create_task(lock.release())
+    if why := await _why_failed(lock.release(), interrupted=""):
+        warn(f"could not release {lock.resource!r}, so it will expire after its TTL: {why}")
+
+
+async def _why_failed(request: Awaitable[None], interrupted: str = "interrupted") -> str:
+    """Wait for a request that follows the command. Return why it failed, or "" if it did not."""
+    task = asyncio.ensure_future(request)
     for number in PASSED_ON:
         # With no command left to forward it to, a signal means "stop waiting".
-        on_signal(number, releasing.cancel)
-    await asyncio.wait({releasing})
-    if not releasing.cancelled() and (error := releasing.exception()) is not None:
-        warn(f"could not release {lock.resource!r}, so it will expire after its TTL: {error}")
+        on_signal(number, task.cancel)
+    await asyncio.wait({task})
+    if task.cancelled():
+        return interrupted
+    return "" if (error := task.exception()) is None else str(error) or type(error).__name__

@@ -55,8 +55,8 @@ def acquire(log: Log, session: int, n: int, *, wait_ms: int = 0) -> list[dict[st
 def test_every_operation_has_a_filter_name() -> None:
     """What commands are called, what they cause, and the counts; timers that did nothing are on a disk alone."""
     assert OPERATIONS == (
-        "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "compact_keys", "deadlock",
-        "delete", "end", "expire", "force_release", "genesis", "grant", "grant_lease", "lease_end", "members", "membership", "new_life", "offer", "open_session",
+        "acquire", "add_member", "begin_run", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "compact_keys", "deadlock",
+        "delete", "end", "expire", "finish_run", "force_release", "genesis", "grant", "grant_lease", "lease_end", "members", "membership", "new_life", "offer", "open_session",
         "promote_member", "put", "refusals", "release", "remove_member", "renew", "renewals", "replace_shard", "revoke_lease", "session_end", "set_settings",
         "set_shards", "set_version", "shorten_recovery_wait", "timeout", "wait_end", "write_keys",
     )  # fmt: skip

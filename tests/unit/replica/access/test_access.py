@@ -27,7 +27,7 @@ from tests.unit.wire.samples import USUAL
 
 FREE = {
     Op.HELLO, Op.ATTACH, Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.CANCEL, Op.RENEW, Op.CHANGE_TTL, Op.RELEASE,
-    Op.NODE_STATUS, Op.MEMBERS, Op.SETTINGS, Op.CHANGE_METADATA, Op.WATCH_ACK, Op.LINK,
+    Op.NODE_STATUS, Op.MEMBERS, Op.SETTINGS, Op.CHANGE_METADATA, Op.WATCH_ACK, Op.LINK, Op.FINISH_RUN,
 }  # fmt: skip
 """What rests on a session or a token that is the client's own, or tells of no lock."""
 MINE, OTHERS = 7, 8

@@ -63,6 +63,28 @@ def test_all_pages_describe_the_index_of_the_first(nodes):
     assert (last.values["longest_ttl_ms"], last.settings["slots_max"]) == (90_000, limits.SLOTS_MAX)
 
 
+def test_runs_follow_the_keys_in_pages(nodes, monkeypatch):
+    monkeypatch.setattr("raftlock.replica.leader.backups.RUNS_PER_PAGE", 2)
+    conn = nodes.connect(nodes.leader())
+    token = nodes.ask(conn, (int(Op.ACQUIRE), 7, nodes.open(conn), 0, 1, "job", "me", 0, 0, None))[
+        4
+    ]
+    periods = [3_600_000, 3_600_001, 3_600_002]
+    for period_ms in periods:
+        nodes.ask(conn, (int(Op.BEGIN_RUN), 8, "job", token, period_ms, 0))
+    Gateway(nodes).put(b"key")
+
+    pages = with_rest(nodes, conn, page(nodes, conn))
+
+    assert [(len(one.keys), len(one.values["runs"])) for one in pages] == [
+        (1, 0),
+        (0, 2),
+        (0, 1),
+        (0, 0),
+    ]
+    assert [run[1] for one in pages for run in one.values["runs"]] == periods
+
+
 def test_a_large_table_is_examined_in_bounded_steps(nodes):
     conn = nodes.connect(nodes.leader())
     session, count = nodes.open(conn), 4_000

@@ -7,6 +7,8 @@ from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.client.errors import RaftlockError, TooManyRequests
 from raftlock.locks import CLAIMS_SINCE
+from raftlock.locks.versions import RUNS_SINCE
+from raftlock_wire.answers import Answer, RunPeriod
 from raftlock_wire.messages import Op
 from tests.verification.model import Model
 from tests.verification.sim.profiles import NAMES_MAX, Setup
@@ -77,6 +79,8 @@ class Workload:
             self._pile_up()
         elif choice < 0.01 + self._claims_share / 50:
             self._embrace()
+        elif choice > 0.98 and self._model.version >= RUNS_SINCE:
+            self._cron()
         elif held and choice < 0.45:
             client.release(rng.choice(held), now_us)
         elif held and choice < 0.54:
@@ -139,6 +143,36 @@ class Workload:
         ttl_ms = self._rng.choice([300, 300, 1_000])
         for number in self._rng.sample(range(8), self._rng.randint(2, 6)):
             _want(self._client, ((f"h{number}", 1, 1),), ttl_ms=ttl_ms, wait_ms=0)
+
+    def _cron(self) -> None:
+        """Start one job on a few clients at about the same time."""
+        rng = self._rng
+        name, period_ms = rng.choice([("j0", 1_000), ("j0", 4_000), ("j1", 60_000)])
+        for host in rng.sample(self._others, 3):
+            at_us = host.now_us() + rng.randint(0, 200_000)
+            run = partial(self._run_job, host, period_ms, at_us)
+            host.at(
+                at_us, partial(_want, host, ((name, 1, 1),), ttl_ms=1_000, wait_ms=3_000, then=run)
+            )
+
+    def _run_job(self, host: SimClient, period_ms: int, since_us: int, handle: Handle) -> None:
+        """Run a job if it is due. It may fail, and the host's other steps may end the lock first."""
+        job = (handle.resource, handle.token, period_ms)
+
+        def release(_: Answer) -> None:
+            if handle.state is HandleState.HELD:
+                host.release(handle, host.now_us())
+
+        def begun(answer: Answer) -> None:
+            if not (isinstance(answer, RunPeriod) and answer.due):
+                release(answer)
+                return
+            finish = partial(
+                host.ask, Op.FINISH_RUN, *job, self._rng.choice([0, 0, 1]), then=release
+            )
+            host.at(host.now_us() + self._rng.choice([0, 50_000, 1_200_000]), finish)
+
+        host.ask(Op.BEGIN_RUN, *job, max(0, host.now_us() - since_us) // 1_000, then=begun)
 
     def _pile_up(self) -> None:
         """Queue many acquires for one lock and exit, while other clients queue behind those waiters."""

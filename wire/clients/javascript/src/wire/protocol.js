@@ -45,6 +45,8 @@ export const Op = Object.freeze({
   CONFIRM_SHARD: 61,
   LINK: 63,
   NODE_DETAILS: 64,
+  BEGIN_RUN: 67,
+  FINISH_RUN: 68,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -124,6 +126,8 @@ export const Limits = Object.freeze({
   SESSION_TTL_MS_MIN: 1_000,
   SESSION_TTL_MS_MAX: 300_000,
   WAIT_MS_MAX: 86_400_000,
+  PERIOD_MS_MIN: 1_000,
+  PERIOD_MS_MAX: 2_419_200_000,
   RENEW_ITEMS_MAX: 1_000,
   LIST_PAGE_MAX: 1_000,
   AUDIT_PAGE_MAX: 1_000,
@@ -237,6 +241,8 @@ const ANSWERS = {
     [ENDING]: [],
     ...QUOTA,
   },
+  [Op.BEGIN_RUN]: { [OK]: ["due", "start_us"], ...NOT_THE_HOLDER, [ENDING]: [], ...QUOTA },
+  [Op.FINISH_RUN]: { [OK]: [], ...NOT_THE_HOLDER },
   [Op.DESCRIBE]: {
     [OK]: ["age_ms", "holders", "weight", "limit", "waiters", "infos", "cursor", "forcings"],
   },

@@ -94,6 +94,7 @@ const slot = int(0, Limits.SLOTS_MAX - 1);
 const nodeId = int(1, Limits.NODE_ID_MAX);
 const incarnation = text(1, Limits.INCARNATION_SIZE_MAX);
 const address = text(1, Limits.ADDRESS_SIZE_MAX);
+export const period = int(Limits.PERIOD_MS_MIN, Limits.PERIOD_MS_MAX, " milliseconds");
 const reason = text(1, Limits.REASON_SIZE_MAX);
 
 /** Requests whose last element may be left out. @type {number[]} */
@@ -308,6 +309,18 @@ const TABLES = {
     ["token", number],
     ["serial", number],
     ["metadata", checkMetadata],
+  ],
+  [Op.BEGIN_RUN]: [
+    ["resource", resource],
+    ["token", number],
+    ["period_ms", period],
+    ["waited_ms", int(0, Limits.NUMBER_MAX)],
+  ],
+  [Op.FINISH_RUN]: [
+    ["resource", resource],
+    ["token", number],
+    ["period_ms", period],
+    ["exit_code", int(-255, 2 ** 32 - 1)],
   ],
   [Op.DESCRIBE]: [["resource", resource], ...PAGE],
   [Op.WATCH]: [
