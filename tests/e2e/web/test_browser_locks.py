@@ -23,7 +23,7 @@ async def test_a_search_keeps_a_typed_space_and_a_long_name_squeezes_no_column(s
 
         await expect(page.locator("#locks .lead")).to_have_text(["wide/" + "n" * 500])
         owner = await page.locator("#locks [data-label=Owner]").bounding_box()
-        assert owner["width"] > 100
+        assert owner["width"] > 200
         assert await page.evaluate("document.documentElement.scrollWidth") <= 900
 
 

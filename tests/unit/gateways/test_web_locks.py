@@ -10,6 +10,9 @@ import pytest
 from raftlock.gateways.web.handlers import PageHandlers
 from raftlock.gateways.web.rendering import Renderer
 from raftlock.gateways.web.views import lock
+from raftlock_wire.answers import Answer
+from raftlock_wire.keys import Put
+from raftlock_wire.requests import ForceRelease, WriteKeys
 from raftlock_wire.shards import shard_of
 from tests.e2e.web.conftest import text_of
 from tests.unit.gateways.rig import CALLER, Cluster, Gateway, simulated, terms, until
@@ -171,3 +174,36 @@ async def test_places_in_a_queue_stay_right_on_later_pages_while_it_moves(monkey
 @simulated
 async def test_a_bad_page_of_a_lock_is_an_invalid_address(query):
     assert "Invalid address" in await Page().html(f"lock=r&{query}")
+
+
+@simulated
+async def test_an_offer_and_a_grant_that_is_ending_are_both_counted_and_listed():
+    page = Page()
+    cluster, client = page.clusters[0], page.gateway.client
+    conn = cluster.connect(cluster.leader())
+    for name in ("ending", "offered"):
+        await page.acquire(name)
+    cluster.acquire(conn, cluster.open(conn), "offered", ttl_ms=60_000, wait_ms=60_000)
+    # Only a long wait ends in an offer.
+    await asyncio.sleep(3)
+    for name, now in (("ending", False), ("offered", True)):
+        await client.ask(
+            ForceRelease(0, name, cluster.holder(name).token, "r", now), CALLER, Answer
+        )
+    await page.found()
+
+    text = await page.text(view="locks")
+
+    assert re.search("2 held .* ending Ending .* offered Offered", text)
+    assert "total" not in text
+
+
+@simulated
+async def test_the_totals_say_that_they_leave_out_etcd_keys():
+    page, queries = Page(), ({}, {"view": "locks"})
+    before = [await page.text(**query) for query in queries]
+    await page.gateway.client.ask(WriteKeys(0, Put(b"k")), CALLER, Answer)
+
+    after = [await page.text(**query) for query in queries]
+
+    assert ["etcd clients" in text for text in before + after] == [False, False, True, True]
