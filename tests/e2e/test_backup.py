@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import socket
 import subprocess
 import threading
 import time
@@ -12,6 +13,7 @@ from http.client import HTTPConnection
 
 import pytest
 
+from raftlock.admin.backup.format import decode
 from raftlock.client import Client
 from tests.docs.test_blocks import BIN, ROOT, blocks_of
 from tests.e2e.conftest import Cluster, free_ports
@@ -172,6 +174,29 @@ def test_the_drill_of_the_manual(live, tmp_path):
     assert done.returncode == 0, done.stderr
     assert "not granting locks yet" in done.stdout
     assert ("4321" in done.stdout, done.stdout.splitlines()[-1]) == (True, "the drill passed")
+
+
+def test_a_backup_on_stdout(live):
+    def run(stdout, endpoint=None, timeout="1m"):
+        flags = ("--endpoints", endpoint or live.native.endpoint(1), "--timeout", timeout)
+        return subprocess.run(
+            [BIN / "raftlock", "backup", "-", *flags],
+            stdout=stdout, stderr=subprocess.PIPE, check=False, timeout=120,
+        )  # fmt: skip
+
+    (controller, terminal), (reader, unread) = os.openpty(), os.pipe()
+    os.close(reader)
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))
+        unreachable = run(subprocess.PIPE, f"127.0.0.1:{dead.getsockname()[1]}", "100ms")
+    saved, shown, broken = run(subprocess.PIPE), run(terminal), run(unread)
+    for descriptor in (controller, terminal, unread):
+        os.close(descriptor)
+
+    assert (saved.returncode, decode(saved.stdout).cluster_id in saved.stderr.decode()) == (0, True)
+    assert (shown.returncode, b"redirect stdout" in shown.stderr) == (2, True)
+    assert (broken.returncode, b"stdout: Broken pipe" in broken.stderr) == (1, True)
+    assert (unreachable.returncode, unreachable.stdout) == (69, b"")
 
 
 def test_only_the_permission_backup_allows_one(tmp_path):

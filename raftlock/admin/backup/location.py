@@ -1,12 +1,13 @@
-"""Where a backup is kept: in a file, or in an object of an S3 bucket."""
+"""Where a backup is kept: in a file or an object of an S3 bucket, or on its way through a pipe."""
 
 import os
 import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TextIO
 
 from raftlock.admin.backup.format import SIZE_MAX, AnyBackup
 from raftlock.audit.stores.directory import FileStore
@@ -18,6 +19,8 @@ from raftlock.audit.stores.store import (
     parse_place,
     sha256_of,
 )
+
+PIPE = "-"
 
 _URL = re.compile(r"\s*([A-Za-z][A-Za-z0-9+.-]*)://|\s*(s3):", re.IGNORECASE)
 _EXISTS = "it exists already, and a backup replaces nothing: choose another name, or end the destination with / to get one with the time"
@@ -49,7 +52,7 @@ class Location(NamedTuple):
         """Raise LocationError if something has this name."""
         if not self.name:
             return
-        with self._failures():
+        with _failures(self):
             if isinstance(self.store, FileStore):
                 is_taken = os.path.lexists(str(self))
             else:
@@ -61,7 +64,7 @@ class Location(NamedTuple):
         """Store a backup durably and atomically, unless the name is taken. Raise LocationError."""
         # Some versioned buckets accept a create-only put over an existing object.
         self.check_free()
-        with self._failures():
+        with _failures(self):
             # The result of the put is not used: one whose response was lost is repeated, and then
             # finds its own object.
             self.store.put_new(self.name, data)
@@ -73,23 +76,56 @@ class Location(NamedTuple):
         """Return what is stored, or its beginning if no backup is that large. Raise LocationError."""
         if not self.name:
             raise LocationError(f"{self}: give the name of one backup, not a directory or a prefix")
-        with self._failures():
+        with _failures(self):
             if isinstance(self.store, FileStore):
                 # Unlike the store, this also reads a pipe, such as the output of a decryption.
                 with (self.store.root / self.name).open("rb") as file:
                     return file.read(SIZE_MAX + 1)
             return self.store.read(self.name, size=SIZE_MAX + 1)
 
-    @contextmanager
-    def _failures(self) -> Iterator[None]:
-        try:
-            yield
-        except FileNotFoundError as error:
-            raise LocationError(f"{self}: it does not exist") from error
-        except OSError as error:
-            raise LocationError(f"{self}: {error.strerror or error}") from error
-        except (StoreRefused, StoreUnavailable) as error:
-            raise LocationError(str(error)) from error
+
+class Pipe:
+    """Stdout for writing, and stdin for reading."""
+
+    def __str__(self) -> str:
+        return PIPE
+
+    def named_for(self, _backup: AnyBackup) -> Pipe:
+        """Return itself: it needs no name."""
+        return self
+
+    def check_free(self) -> None:
+        """Raise BadStoreLocation unless stdout is redirected."""
+        _check_redirected(sys.stdout, "stdout")
+
+    def write(self, data: bytes) -> None:
+        """Write a backup. Its checksum comes last, so no part of it verifies. Raise LocationError."""
+        # Under PYTHONUNBUFFERED, sys.stdout.buffer may write only a part without an error.
+        with _failures("stdout"), open(sys.stdout.fileno(), "wb", closefd=False) as file:
+            file.write(data)
+
+    def read(self) -> bytes:
+        """Return stdin, or its beginning if no backup is that large. Raise as the other methods do."""
+        _check_redirected(sys.stdin, "stdin")
+        with _failures("stdin"):
+            return sys.stdin.buffer.read(SIZE_MAX + 1)
+
+
+def _check_redirected(stream: TextIO | None, name: str) -> None:
+    if stream is None or stream.isatty():
+        raise BadStoreLocation(f"a backup is binary: redirect {name} to a file or a pipe")
+
+
+@contextmanager
+def _failures(place: object) -> Iterator[None]:
+    try:
+        yield
+    except FileNotFoundError as error:
+        raise LocationError(f"{place}: it does not exist") from error
+    except OSError as error:
+        raise LocationError(f"{place}: {error.strerror or error}") from error
+    except (StoreRefused, StoreUnavailable) as error:
+        raise LocationError(str(error)) from error
 
 
 def is_url(text: str) -> bool:
@@ -97,8 +133,10 @@ def is_url(text: str) -> bool:
     return _URL.match(text) is not None
 
 
-def locate(text: str, *, endpoint: str | None = None, region: str | None = None) -> Location:
-    """Parse a path or an S3 URL. Raise BadStoreLocation or LocationError."""
+def locate(text: str, *, endpoint: str | None = None, region: str | None = None) -> Location | Pipe:
+    """Parse a path, an S3 URL or "-". Raise BadStoreLocation or LocationError."""
+    if text == PIPE:
+        return Pipe()
     if is_url(text):
         return _in_bucket(text.strip(), endpoint, region)
     path = Path(text).absolute()

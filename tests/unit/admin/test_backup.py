@@ -25,6 +25,7 @@ from raftlock.client.backup import ATTEMPTS_MAX, read_backup
 from raftlock.client.errors import refusal
 from raftlock.server.config.access_file import read_access
 from raftlock.server.config.schema import ConfigError
+from raftlock.storage import OsDisk
 from raftlock_wire.codec import unpack
 from raftlock_wire.reading import read_answer
 from raftlock_wire.status import Status
@@ -195,6 +196,58 @@ def test_by_default_the_wait_is_the_longest_possible_ttl(tmp_path):
     assert json.loads(done.stdout).items() >= {"refuses_for_s": 86_400, "node_id": 4}.items()
 
 
+def node_config(tmp_path, more=""):
+    (file := tmp_path / "node.toml").write_text(
+        'node_id = 4\nrelative_to = "config"\ndata_dir = "new"\n'
+        f'peer_address = "file:1"\nclient_address = "file:2"\n{more}'
+    )
+    return file
+
+
+@pytest.mark.parametrize(
+    ("variables", "flags", "node_id", "peer"),
+    [
+        ({}, (), 4, "file:1"),
+        ({"RAFTLOCK_NODE_ID": "5", "RAFTLOCK_PEER_ADDRESS": "env:1"}, ("--peer", "flag:1"), 5, "flag:1"),
+    ],
+)  # fmt: skip
+def test_recover_reads_the_nodes_config(tmp_path, monkeypatch, variables, flags, node_id, peer):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    file = written(tmp_path, age_us=WEEK_US)
+
+    done = raftlock("recover", "--from", file, "--config", node_config(tmp_path), *flags)
+
+    assert done.exit_code == 0, done.output
+    member = read_old(OsDisk(tmp_path / "new")).member
+    assert (member.node_id, member.peer_address, member.client_address) == (node_id, peer, "file:2")
+
+
+def test_a_config_changes_the_number_of_shards_only_with_the_flag(tmp_path):
+    config = node_config(tmp_path, 'shard = 1\nshard_peers = "other:1;file:1"')
+    command = ("recover", "--from", written(tmp_path, age_us=WEEK_US), "--config", config, "--json")
+
+    refused, done = raftlock(*command), raftlock(*command, "--shards", 2, "--assume-stopped")
+
+    assert (refused.exit_code, "give --shards 2" in refused.stderr) == (2, True)
+    assert json.loads(done.stdout).items() >= {"shard": 1, "shards": 2}.items()
+
+
+def test_a_mistake_in_the_config_is_reported_with_its_line(tmp_path):
+    done = raftlock("recover", "--from", "-", "--config", node_config(tmp_path, "shrad = 1"))
+
+    assert (done.exit_code, "node.toml, line 6: shrad" in done.stderr) == (2, True)
+
+
+def test_a_backup_is_read_from_stdin(tmp_path):
+    data = written(tmp_path, age_us=WEEK_US).read_bytes()
+    recover = ["recover", "--from", "-", "--data-dir", str(tmp_path / "new"), *ADDRESSES]
+
+    for command in (["backup", "--verify", "-"], recover):
+        cut, whole = (CliRunner().invoke(main, command, input=one) for one in (data[:-1], data))
+        assert (cut.exit_code, "truncated" in cut.stderr, whole.exit_code) == (1, True, 0)
+
+
 # Files
 
 
@@ -222,7 +275,7 @@ def test_a_failed_write_leaves_no_file(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.parametrize("text", ["s3:/bucket/key", "s3://", "gs://bucket/key", "-", ""])
+@pytest.mark.parametrize("text", ["s3:/bucket/key", "s3://", "gs://bucket/key", ""])
 def test_a_mistyped_destination_does_not_become_a_file(tmp_path, monkeypatch, text):
     monkeypatch.chdir(tmp_path)
 

@@ -1,5 +1,7 @@
 """`raftlock backup`: saves what a recovery needs from a running cluster, or verifies a backup."""
 
+import sys
+from contextlib import redirect_stdout
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,11 +16,11 @@ from raftlock.client.backup import Contents, read_shards
 
 if TYPE_CHECKING:
     from raftlock.admin.backup.format import AnyBackup, Backup
-    from raftlock.admin.backup.location import Location
+    from raftlock.admin.backup.location import Location, Pipe
 
 
 @click.command()
-@click.argument("destination", metavar="FILE|s3://BUCKET/KEY", type=UserPath(readable=False))
+@click.argument("destination", metavar="FILE|s3://BUCKET/KEY|-", type=UserPath(readable=False))
 @click.option(
     "--verify",
     is_flag=True,
@@ -36,7 +38,7 @@ def backup(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """Back up a running cluster to a file or to S3.
+    """Back up a running cluster to a file, S3 or stdout.
 
     The backup holds what `raftlock recover` needs: the cluster settings, the etcd keys that have no lease, and the
     last fencing token. Locks are not saved, because a recovery ends them all. With an access file, the client needs
@@ -45,12 +47,14 @@ def backup(
     Given any node of a set of shards, it saves all shards in one backup. If one cannot be read, it saves nothing.
 
     A backup never replaces anything. If the destination is a directory or ends in /, the backup gets a name with
-    the time. S3 credentials come from the AWS_ variables, a profile or a role.
+    the time. S3 credentials come from the AWS_ variables, a profile or a role. With -, the backup goes to stdout
+    and all messages to stderr, and --verify reads stdin.
 
     \b
     Examples:
       raftlock backup locks.backup
       raftlock backup s3://backups/raftlock/
+      raftlock backup - | age -r "$RECIPIENT" > locks.backup.age
       raftlock backup --verify locks.backup
 
     \b
@@ -59,17 +63,18 @@ def backup(
       1   the backup was refused, cannot be stored, or fails --verify
       69  the cluster, or one of its shards, is unreachable or has no leader
     """
-    if destination == "-":
-        raise click.UsageError("a backup is not written to stdout: give a file or an S3 URL")
     with located(destination, s3_endpoint, s3_region) as location:
         if verify:
             saved, _ = load(location)
         else:
             location, saved = _take(location, endpoints, timeout)
-    _report(location, saved, "verified" if verify else "saved", as_json)
+    with redirect_stdout(sys.stderr if destination == "-" and not verify else sys.stdout):
+        _report(location, saved, "verified" if verify else "saved", as_json)
 
 
-def _take(location: Location, endpoints: str, timeout_s: float) -> tuple[Location, AnyBackup]:
+def _take(
+    location: Location | Pipe, endpoints: str, timeout_s: float
+) -> tuple[Location | Pipe, AnyBackup]:
     from raftlock.admin.backup.format import encode, from_pages
 
     location.check_free()
@@ -89,7 +94,7 @@ def _take(location: Location, endpoints: str, timeout_s: float) -> tuple[Locatio
     return location, saved
 
 
-def _report(location: Location, saved: AnyBackup, verb: str, as_json: bool) -> None:
+def _report(location: Location | Pipe, saved: AnyBackup, verb: str, as_json: bool) -> None:
     from raftlock.admin.backup.format import SetBackup
     from raftlock.audit.query.rows import iso
 

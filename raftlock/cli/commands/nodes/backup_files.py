@@ -11,7 +11,7 @@ from raftlock.cli.progress import Progress
 
 if TYPE_CHECKING:
     from raftlock.admin.backup.format import AnyBackup
-    from raftlock.admin.backup.location import Location
+    from raftlock.admin.backup.location import Location, Pipe
     from raftlock.admin.recover import Old
 
 
@@ -28,7 +28,7 @@ def s3_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @contextmanager
-def located(text: str, endpoint: str | None, region: str | None) -> Iterator[Location]:
+def located(text: str, endpoint: str | None, region: str | None) -> Iterator[Location | Pipe]:
     """Yield the location of a backup, and exit with a message if it or the backup is unusable."""
     # Imported here, so that `--help` works in a client-only installation.
     from raftlock.admin.backup.format import BadBackup
@@ -45,7 +45,7 @@ def located(text: str, endpoint: str | None, region: str | None) -> Iterator[Loc
         fail(f"{text}: {error}")
 
 
-def load(location: Location) -> tuple[AnyBackup, list[Old]]:
+def load(location: Location | Pipe) -> tuple[AnyBackup, list[Old]]:
     """Read and check a backup, and return it with the state of each of its shards."""
     from raftlock.admin.backup.format import decode
     from raftlock.admin.backup.restore import old_states

@@ -9,13 +9,17 @@ from typing import TYPE_CHECKING
 import click
 
 from raftlock.cli.commands.nodes.backup_files import load, located, s3_options
-from raftlock.cli.connection_flags import tls_options
-from raftlock.cli.output import emit, fail
+from raftlock.cli.commands.nodes.server import server
+from raftlock.cli.connection_flags import given, tls_options
+from raftlock.cli.output import counted, emit, fail
 from raftlock.cli.params import Duration, Integer, UserPath, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.server_flags import read_config
 from raftlock.cli.times import FORMS, moment
 from raftlock.cli.tls import tls
+from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError, check_address
+from raftlock.transport.environment import TLS_FILES
 from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import NODE_ID_MAX, SHARDS_MAX
 
@@ -30,13 +34,19 @@ if TYPE_CHECKING:
     required=True,
     type=UserPath(readable=False),
     metavar="BACKUP|DIRECTORY",
-    help="A backup, as a file or s3://BUCKET/KEY. Or the data directory of a stopped node: if you have several, the one that was written last.",
+    help="A backup, as a file, s3://BUCKET/KEY or - for stdin. Or the data directory of a stopped node: if you have several, the one that was written last.",
+)
+# Unlike `server`, it ignores RAFTLOCK_CONFIG: a drill must not take on a live node's identity.
+@click.option(
+    "--config",
+    "config_file",
+    type=UserPath(exists=True, dir_okay=False, path_type=Path),
+    help="The new node's configuration file, for its data directory, ID, addresses, shard and TLS files. Flags override environment variables, which override the file.",
 )
 @click.option(
     "--data-dir",
-    required=True,
     type=UserPath(file_okay=False, path_type=Path),
-    help="The new data directory. It must be empty or not exist.",
+    help="The new data directory. It must be empty or not exist. Required without --config.",
 )
 @click.option(
     "--shard",
@@ -105,7 +115,8 @@ if TYPE_CHECKING:
 @json_option
 def recover(
     source: str,
-    data_dir: Path,
+    config_file: Path | None,
+    data_dir: Path | None,
     shard: int | None,
     shard_count: int | None,
     assume_stopped: bool,
@@ -143,8 +154,8 @@ def recover(
 
     \b
     Examples:
-      raftlock recover --from locks.backup --data-dir /var/lib/raftlock \\
-          --peer 10.0.0.1:7411 --client 10.0.0.1:7401 --longest-ttl 30m
+      raftlock recover --from locks.backup --config /etc/raftlock.toml \\
+          --longest-ttl 30m
       raftlock recover --from /var/lib/raftlock.old \\
           --data-dir /var/lib/raftlock --old-stopped-at 20m --longest-ttl 30m
       raftlock recover --from locks.backup --shard 2 --shards 4 \\
@@ -157,7 +168,7 @@ def recover(
     """
     # Imported here, so that the other commands work in a client-only installation.
     from raftlock.admin import recover as recovery
-    from raftlock.admin.backup.location import is_url
+    from raftlock.admin.backup.location import PIPE, is_url
     from raftlock.admin.succession import check_stopped, inherit
     from raftlock.audit.query.rows import iso
     from raftlock.storage import OsDisk, StorageError
@@ -168,18 +179,31 @@ def recover(
                 check_address(name, address)
             except ConfigError as error:
                 raise click.UsageError(f"--{name}: {error.problem}") from error
-    if not is_url(source) and not Path(source).exists():
+    config = None
+    if config_file is not None:
+        flags = {"data-dir": data_dir, "node-id": node_id, "peer": peer, "client": client}
+        config = _node_config(config_file, flags)
+        data_dir, node_id = config.data_dir, config.node_id
+        peer, client = config.peer_address, config.client_address
+        given().update({name: path for name in TLS_FILES if (path := getattr(config, name))})
+    if data_dir is None:
+        raise click.UsageError("give the new node's --config, or its --data-dir")
+    if source != PIPE and not is_url(source) and not Path(source).exists():
         raise click.UsageError(f"--from: {source} does not exist")
     stopped_us = _stopped_us(old_stopped_at)
     if data_dir.exists() and OsDisk(data_dir).list():
         raise click.UsageError(f"--data-dir: {data_dir} is not empty")
-    is_backup = not Path(source).is_dir()
+    is_backup = source == PIPE or not Path(source).is_dir()
     if is_backup:
         with located(source, s3_endpoint, s3_region) as location:
             _, olds = load(location)
         _check_backup_flags(old_stopped_at, peer, client)
     else:
         olds = [_read_directory(Path(source))]
+    if config is not None:
+        _check_shard_count(config, shard_count, old_count=olds[0].shard_count)
+        if shard is None and shard_count != 1:
+            shard = config.shard
     shard, shard_count = _target(olds, shard, shard_count)
     try:
         old = inherit(olds, shard=shard, count=shard_count)
@@ -238,6 +262,28 @@ def recover(
         values |= {"shard": shard, "shards": shard_count}
         text += "\n" + _next_steps(shard, shard_count, client, old_count=olds[0].shard_count)
     emit(as_json, values, text)
+
+
+def _node_config(file: Path, flags: dict[str, object]) -> ServerConfig:
+    """Return the configuration that `raftlock server` would run with. Raise UsageError."""
+    arguments = [f"--{name}={value}" for name, value in flags.items() if value is not None]
+    try:
+        with server.make_context(
+            "server", [f"--config={file}", *arguments], click.get_current_context()
+        ) as context:
+            return read_config(context.params.pop("config_file"), context.params)
+    except click.UsageError as error:
+        # Without the usage line of the other command.
+        raise click.UsageError(error.format_message()) from error
+
+
+def _check_shard_count(config: ServerConfig, count: int | None, *, old_count: int) -> None:
+    """Raise UsageError if only the configuration file asks for another number of shards."""
+    if count is None and config.shard_count != old_count:
+        raise click.UsageError(
+            f"--config is for {counted(config.shard_count, 'shard')}, but the old cluster had {old_count}. "
+            f"To change the number, give --shards {config.shard_count}"
+        )
 
 
 def _target(olds: Sequence[Old], shard: int | None, count: int | None) -> tuple[int, int]:
@@ -301,7 +347,7 @@ def _check_backup_flags(old_stopped_at: str | None, peer: str | None, client: st
     if not (peer and client):
         # With an old node's address, the cluster of a drill would send its clients to the live one.
         raise click.UsageError(
-            "a backup belongs to no node: give the new node's addresses with --peer and --client"
+            "a backup belongs to no node: give the new node's addresses with --peer and --client, or --config"
         )
 
 
