@@ -106,7 +106,7 @@ class Sampler:
         # Until it has committed an entry of its own term, a leader announces too low a commit index.
         # After a restart of all nodes, most of the log may be beyond it.
         is_in_term = raft.state.log.term_at(applier.applied_index) == raft.term
-        is_fresh = 0 < applier.fresh_us > now_us - PERIOD_US / 5
+        is_fresh = applier.fresh_us > max(0, now_us - PERIOD_US / 5)
         return self._replica.leadership.serving or (is_in_term and is_fresh)
 
 

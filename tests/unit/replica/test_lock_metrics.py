@@ -1,10 +1,9 @@
 """Hold times, wait times, the page's rates and principals near a quota, in simulated time."""
 
-from functools import partial
-
 import pytest
 
 from raftlock.locks import LockTable
+from raftlock.raft import Raft
 from raftlock.replica.access.quotas import QuotaRule, Quotas
 from raftlock.replica.replica import Replica
 from raftlock.replica.tenants.near_quota import NEAREST_MAX, NearQuota
@@ -116,10 +115,11 @@ def restart(nodes, node, monkeypatch):
         "entries": [entry for write in writes for entry in write.entries],
     }
     with monkeypatch.context() as patch:
-        patch.setattr(kit, "Raft", partial(lambda make, **given: make(**given | stored), kit.Raft))
+        patch.setattr(kit, "Raft", lambda **given: Raft(**given | stored))
         nodes.start(node)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarted", ["all", "a follower"])
 def test_a_replay_shows_no_grants(nodes, monkeypatch, restarted):
     ann = Caller(nodes, ttl_ms=300_000)
@@ -127,10 +127,18 @@ def test_a_replay_shows_no_grants(nodes, monkeypatch, restarted):
         ann.acquire(f"r{n}", ttl_ms=0)
     nodes.run(12_000)
     assert any(grants_of(nodes))
+    term = nodes.replicas[nodes.leader()].raft.term
     which = [*nodes.replicas] if restarted == "all" else [nodes.follower()]
 
     for node in which:
         restart(nodes, node, monkeypatch)
+    # With slow disks, a new leader sends heartbeats before it can commit anything.
+    if restarted == "all":
+        nodes.until(lambda: all(replica.raft.term > term for replica in nodes.replicas.values()))
+    nodes.slow_disks.update(which)
+    nodes.run(100)
+    for node in which:
+        nodes.disk_goes_on(node)
     nodes.run(23_000)
 
     for node in which:
