@@ -5,13 +5,14 @@ In each host's crontab:  0 * * * *  python docs/examples/cron.py
 
 from datetime import timedelta
 
-from raftlock.client import Client, NotAcquired
+from raftlock.client import Client, SyncLock
+
+
+def send_report(lock: SyncLock) -> None:
+    """Do the job. If it raises, another host tries."""
+    print("sending the report with token", lock.token)
+
 
 with Client.from_env() as client:
-    try:
-        with client.lock("cron:report", ttl=30, min_hold=timedelta(minutes=55)):
-            print("sending the report")
-    except NotAcquired as refusal:
-        if not refusal.token:
-            raise  # Nobody holds the lock, so the cluster cannot grant it. That is no normal skip.
-        print("skipped: another host has this hour's run")
+    if not client.once_per("cron:report", timedelta(hours=1), send_report):
+        print("skipped: this hour's report was sent")

@@ -105,18 +105,21 @@ def test_leader_election(shared_cluster):
     assert seen[1::2] == [f"the leader is at {address}" for address in ("a:1", "b:2", "b:2")]
 
 
-def test_cron(shared_cluster):
-    """Of three hosts one runs the job. So does no later one, from Python or from a crontab."""
-    hosts = [start(shared_cluster, "cron.py") for _ in range(3)]
-    lines = sorted(line for host in hosts for line in output(host))
-    late = output(start(shared_cluster, "cron.py"))
-    with Client(shared_cluster.endpoints) as client:
-        left_s = client.get("cron:report").expires_in
+def within_one_hour():
+    """Wait for the next period if this one is about to end."""
+    left_s = -(time.time() + 30) % 3_600
+    time.sleep(left_s if left_s < 60 else 0)
 
-    assert (
-        lines + late == ["sending the report"] + ["skipped: another host has this hour's run"] * 3
-    )
-    assert 50 * 60 < left_s <= 55 * 60
+
+def test_cron(shared_cluster):
+    """Of three hosts one runs the job, and so does no later one."""
+    within_one_hour()
+    hosts = [start(shared_cluster, "cron.py") for _ in range(3)]
+    ran, *skipped = sorted(line for host in hosts for line in output(host))
+    skipped += output(start(shared_cluster, "cron.py"))
+
+    assert ran.startswith("sending the report")
+    assert skipped == ["skipped: this hour's report was sent"] * 3
 
 
 def test_the_crontab_line(shared_cluster):
@@ -125,6 +128,7 @@ def test_the_crontab_line(shared_cluster):
     words = re.search(r"^0 \* \* \* \*  raftlock (.*) \./report\.sh$", page, re.MULTILINE)[
         1
     ].split()
+    within_one_hour()
     hosts = [CommandLine(shared_cluster)(*words, "echo", "ran") for _ in range(2)]
 
     assert hosts == [(0, "ran\n", ""), (0, "", "")]

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import json
 import signal
+import time
 
 import aiohttp
 import jsonschema
@@ -21,6 +22,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_claims")]
 ANSWERS = {
     "acquire": "Granted", "renew": "Granted", "release": "Released", "check": "Checked",
     "force-release": "Ended", "change-metadata": "MetadataChanged",
+    "begin-run": "RunBegun", "finish-run": "RunFinished",
 }  # fmt: skip
 
 
@@ -206,6 +208,21 @@ async def test_a_forced_out_holder_is_told_by_whom_and_why(api):
     assert "host is gone" in told[0]["detail"]
     assert (await api.get("locks/billing/forced"))["forcings"][0]["clientId"] == "stuck"
     assert (await api.post("force-release", why))["lockToken"] == other["lockToken"]
+
+
+async def test_a_job_is_due_until_it_has_succeeded(api):
+    period_s, answers = 4 * 604_800, []
+    for exit_code in (-9, 0, 1):
+        job = await api.hold("host", "job") | {"period": period_s}
+        answers.append(await api.post("begin-run", job | {"waited": 0.5}))
+        answers.append(await api.post("finish-run", job | {"exitCode": exit_code}, node=2))
+        await api.post("release", job)
+    late = await api.post("finish-run", job | {"exitCode": 0})
+
+    assert [one["due"] for one in answers[::2]] == [True, True, False]
+    assert [one["success"] for one in answers[1::2]] == [True, True, False]
+    assert 0 < time.time() + 30 - answers[0]["periodStart"] / 1_000 < period_s
+    assert kind(late) == "not-held"
 
 
 async def test_a_leader_changes_its_value_and_an_offer_does_not_lead(api):

@@ -92,6 +92,16 @@ async def change_metadata(client: ShardClient, request: r.ChangeMetadata, caller
     raise errors.StaleSerial(current)
 
 
+async def run_step[A: answers.Answer](
+    client: ShardClient, request: r.BeginRun | r.FinishRun, caller: Caller, kind: type[A]
+) -> A:
+    """Begin or finish the run of a job."""
+    answer, _ = await client.call(request, caller, Priority.HOLDER)
+    if isinstance(answer, NotHeld):
+        raise errors.not_held(answer)
+    return errors.expect(answer, kind)
+
+
 async def force_release(
     client: ShardClient, request: r.ForceRelease, caller: Caller
 ) -> tuple[int, bool]:

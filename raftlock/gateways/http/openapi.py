@@ -146,6 +146,12 @@ def document() -> dict[str, Any]:
             f"{locks}/change-metadata": _post(
                 "changeMetadata", "Replace a lock's metadata", "MetadataChange", _answers("MetadataChanged", 409, *_WRITE)
             ),
+            f"{locks}/begin-run": _post(
+                "beginRun", "Ask whether a job is due in this period", "RunStart", _answers("RunBegun", 409, *_WRITE)
+            ),
+            f"{locks}/finish-run": _post(
+                "finishRun", "Record a job's exit code", "RunEnd", _answers("RunFinished", 409, *_WRITE)
+            ),
             f"{locks}/{{resource}}": _get(
                 "get", "Show who holds a lock and who waits for it", _answers("Lock", 404, *_READ), _RESOURCE, *_PAGE
             ),

@@ -233,6 +233,14 @@ _COVERAGE = {
 SCHEMAS: dict[str, Any] = {
     **{kind.__name__: _body(kind) for kind in structs.BODIES},
     "MetadataChanged": _object({"success": {"const": True}, "serial": _SERIAL}),
+    "RunBegun": _object(
+        {
+            "success": {"const": True},
+            "due": {"type": "boolean", "description": "False if the period is done: skip the job."},
+            "periodStart": {**_COUNT, "format": "int64", "description": "Unix milliseconds."},
+        }
+    ),
+    "RunFinished": _object({"success": {"const": True}}),
     "Granted": _object(
         {
             "success": {"const": True},

@@ -18,7 +18,7 @@ from raftlock.gateways.http.problems import Problem, bad_field, line, problem_of
 from raftlock.gateways.http.routes import GET, POST, RESOURCE, Routes
 from raftlock.gateways.merge import lists
 from raftlock.gateways.net.http1 import BadBody, BodyTooLarge, Request, Response, header_lines
-from raftlock_wire.answers import Answer, NotHeld
+from raftlock_wire.answers import Answer, NotHeld, RunPeriod
 from raftlock_wire.limits import HTTP_BODY_SIZE_MAX
 from raftlock_wire.requests import Check, Release
 from raftlock_wire.status import Status
@@ -49,6 +49,8 @@ class LockHandlers:
         routes.add(POST, f"{PREFIX}/check", self.check)
         routes.add(POST, f"{PREFIX}/force-release", self.force_release)
         routes.add(POST, f"{PREFIX}/change-metadata", self.change_metadata)
+        routes.add(POST, f"{PREFIX}/begin-run", self.begin_run)
+        routes.add(POST, f"{PREFIX}/finish-run", self.finish_run)
         routes.add(GET, PREFIX, self.list)
         routes.add(GET, f"{PREFIX}/{RESOURCE}", self.get)
         routes.add(GET, f"{LEADERS}/{RESOURCE}", self.leader)
@@ -135,6 +137,18 @@ class LockHandlers:
         change, caller = bodies.metadata_change(await read(request)), await caller_of(request)
         serial = await grants.change_metadata(self._router.of(change.resource), change, caller)
         return answer({"success": True, "serial": serial})
+
+    async def begin_run(self, request: Request) -> Response:
+        """POST …/begin-run."""
+        begin, caller = bodies.run_start(await read(request)), await caller_of(request)
+        found = await grants.run_step(self._router.of(begin.resource), begin, caller, RunPeriod)
+        return answer({"success": True, "due": found.due, "periodStart": found.start_us // 1_000})
+
+    async def finish_run(self, request: Request) -> Response:
+        """POST …/finish-run."""
+        finish, caller = bodies.run_end(await read(request)), await caller_of(request)
+        await grants.run_step(self._router.of(finish.resource), finish, caller, Answer)
+        return answer({"success": True})
 
     async def check(self, request: Request) -> Response:
         """POST …/check. An offer does not count as held."""

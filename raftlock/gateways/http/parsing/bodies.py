@@ -15,13 +15,13 @@ from raftlock.gateways.http.parsing.fields import show
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
-from raftlock_wire.requests import ChangeMetadata, ForceRelease, LeaseRequest
+from raftlock_wire.requests import BeginRun, ChangeMetadata, FinishRun, ForceRelease, LeaseRequest
 
 IDEMPOTENCY_KEY = f"1 to {limits.HTTP_IDEMPOTENCY_KEY_SIZE_MAX} printable ASCII characters"
 ANSWER_FIELDS = (
     "success", "lockId", "expiresAt", "expiresInMs", "state", "session", "acquiredAt", "principal",
     "clientAddress", "waiters", "ageMs", "elapsedMs", "names", "offer", "holderCount", "totalWeight",
-    "smallestLimit", "holders", "queue", "forcings", "cursor", "value",
+    "smallestLimit", "holders", "queue", "forcings", "cursor", "value", "due", "periodStart",
 )  # fmt: skip
 """Fields that appear only in responses."""
 KNOWN_FIELDS = frozenset(ANSWER_FIELDS).union(*map(fields_of, structs.BODIES))
@@ -73,6 +73,20 @@ def metadata_change(given: dict[str, Any]) -> ChangeMetadata:
     body = _read(given, structs.MetadataChange)
     metadata = _metadata(body.metadata)
     return ChangeMetadata(0, body.resource_id, body.lock_token, body.serial or 0, metadata)
+
+
+def run_start(given: dict[str, Any]) -> BeginRun:
+    """Read the parsed body of a begin-run."""
+    body = _read(given, structs.RunStart)
+    times_ms = round(body.period * 1_000), round(body.waited * 1_000)
+    return BeginRun(0, body.resource_id, body.lock_token, *times_ms)
+
+
+def run_end(given: dict[str, Any]) -> FinishRun:
+    """Read the parsed body of a finish-run."""
+    body = _read(given, structs.RunEnd)
+    period_ms = round(body.period * 1_000)
+    return FinishRun(0, body.resource_id, body.lock_token, period_ms, body.exit_code)
 
 
 def ending(given: dict[str, Any], *, has_key: bool = False) -> ForceRelease:

@@ -104,6 +104,31 @@ Weight = Annotated[
         extra={"allowed": "a whole number from 1 to the limit"},
     ),
 ]
+Period = Annotated[
+    float,
+    Meta(
+        ge=limits.PERIOD_MS_MIN // 1_000,
+        le=limits.PERIOD_MS_MAX // 1_000,
+        description="The job runs to success once in this many seconds.",
+    ),
+]
+Waited = Annotated[
+    float,
+    Meta(
+        ge=0,
+        le=limits.NUMBER_MAX // 1_000_000,
+        description="Seconds since you began to acquire the lock. The run is for the period of that moment.",
+    ),
+]
+ExitCode = Annotated[
+    int,
+    Meta(
+        ge=-255,
+        le=(1 << 32) - 1,
+        description="0 for success. A negative number is the signal that ended the job.",
+        extra_json_schema={"format": "int64"},
+    ),
+]
 Blocking = Annotated[bool, Meta(description="Wait in the queue if the lock is held.")]
 Now = Annotated[
     bool,
@@ -178,6 +203,20 @@ class MetadataChange(Grant):
     serial: Serial | UnsetType = UNSET
 
 
+class RunStart(Grant):
+    """The holder of an exclusive lock asks whether its job is due."""
+
+    period: Period
+    waited: Waited = 0
+
+
+class RunEnd(Grant):
+    """How a job that was due has ended. The lock stays held."""
+
+    period: Period
+    exit_code: ExitCode
+
+
 class Ending(Struct, rename="camel", kw_only=True):
     """A force-release. Without lockToken a retry could release the next holder's lock; with several holders it is required."""
 
@@ -187,4 +226,4 @@ class Ending(Struct, rename="camel", kw_only=True):
     now: Now = False
 
 
-BODIES = (Acquire, Grant, Grants, Renewal, MetadataChange, Ending)
+BODIES = (Acquire, Grant, Grants, Renewal, MetadataChange, RunStart, RunEnd, Ending)

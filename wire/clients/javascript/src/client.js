@@ -19,16 +19,18 @@ import {
   endpointList,
   FORCE_OPTIONS,
   GET_OPTIONS,
+  JOB_OPTIONS,
   LIST_OPTIONS,
   TRY_OPTIONS,
   tokenOf,
   WATCH_OPTIONS,
 } from "./options.js";
+import { runIfDue } from "./periods.js";
 import { checkOneKey } from "./placement.js";
 import { Limits, Op, Status } from "./wire/protocol.js";
 import { ask, describe, list, patienceOf } from "./queries.js";
 import { Router } from "./router.js";
-import { checkRequest, int, resource } from "./wire/requests.js";
+import { checkRequest, int, period as checkPeriod, resource } from "./wire/requests.js";
 import { wantedOf } from "./holding/wanted.js";
 import { watch } from "./watching/watch.js";
 
@@ -120,9 +122,9 @@ import { watch } from "./watching/watch.js";
  */
 
 /** @param {unknown} work @param {string} call */
-function checkWork(work, call) {
+function checkWork(work, call, position = "third") {
   if (typeof work !== "function")
-    throw new BadRequest("work", `the third argument of ${call} must be a function`);
+    throw new BadRequest("work", `the ${position} argument of ${call} must be a function`);
 }
 
 /**
@@ -279,6 +281,27 @@ export class Client {
     }
     await lock[Symbol.asyncDispose]();
     return result;
+  }
+
+  /**
+   * Call `work` under a lock, unless it has succeeded in this period on any host. It fails by
+   * throwing, and then another attempt may run. Throws what `withLock` throws.
+   *
+   * @param {string} name
+   * @param {number} period Milliseconds, from a second to four weeks.
+   * @param {Pick<AcquireOptions, "ttl" | "wait" | "metadata" | "signal">} options `wait` defaults to one period, at most a day.
+   * @param {(lock: Lock) => unknown} work
+   * @returns {Promise<boolean>} Whether `work` was called.
+   */
+  async oncePer(name, period, options, work) {
+    resource(name, "name");
+    checkPeriod(period, "period");
+    checkOptions(options, JOB_OPTIONS, "oncePer");
+    checkWork(work, "oncePer", "fourth");
+    const since = this.clock.now();
+    const { wait = Math.min(period, Limits.WAIT_MS_MAX) } = options;
+    const run = (/** @type {Lock} */ lock) => runIfDue(lock, period, since, work);
+    return await this.withLock(name, { ...options, wait }, run);
   }
 
   /**

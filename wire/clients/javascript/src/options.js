@@ -19,6 +19,7 @@ export const CLIENT_OPTIONS = [
 ];
 export const KIND_OPTIONS = ["shared", "limit", "weight"];
 export const CAMPAIGN_OPTIONS = ["ttl", "wait", "metadata", "signal"];
+export const JOB_OPTIONS = CAMPAIGN_OPTIONS;
 export const ACQUIRE_OPTIONS = [...CAMPAIGN_OPTIONS, ...KIND_OPTIONS, "minHold"];
 export const TRY_OPTIONS = ACQUIRE_OPTIONS.filter((name) => name !== "wait");
 export const BLOCK_OPTIONS = [...ACQUIRE_OPTIONS, "reentrant"];

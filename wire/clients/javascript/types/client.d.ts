@@ -272,6 +272,17 @@ export declare class Client {
      */
     withLock<T>(names: Names, options: BlockOptions, work: (lock: Lock) => PromiseLike<T> | T): Promise<T>;
     /**
+     * Call `work` under a lock, unless it has succeeded in this period on any host. It fails by
+     * throwing, and then another attempt may run. Throws what `withLock` throws.
+     *
+     * @param {string} name
+     * @param {number} period Milliseconds, from a second to four weeks.
+     * @param {Pick<AcquireOptions, "ttl" | "wait" | "metadata" | "signal">} options `wait` defaults to one period, at most a day.
+     * @param {(lock: Lock) => unknown} work
+     * @returns {Promise<boolean>} Whether `work` was called.
+     */
+    oncePer(name: string, period: number, options: Pick<AcquireOptions, "ttl" | "wait" | "metadata" | "signal">, work: (lock: Lock) => unknown): Promise<boolean>;
+    /**
      * Wrap a function so that each call runs in `withLock`. The function gets the lock, then the
      * call's arguments, and the call's `this`.
      *
