@@ -128,3 +128,17 @@ async def test_pages_show_every_hold_and_wait_once_with_its_end():
     expected += [(f"w{k}", "Timed out") for k in range(1, 301)]
     assert sorted(shown) == sorted(expected)
     assert list(map(len, pages)) == [31] + [30] * 19
+
+
+async def test_a_periodic_job_that_failed_or_was_skipped_says_so():
+    log = Log()
+    for token, exit_code in enumerate((3, 0, None), 1):
+        log.add("acquire", token=token, owner="cron")
+        log.add("begin_run", token=token, period=iso(START_US), skipped=exit_code is None)
+        if exit_code is not None:
+            log.add("finish_run", token=token, exit_code=exit_code)
+        log.add("release", token=token)
+
+    (spans,) = await log.pages()
+
+    assert [span.end for span in spans] == ["Job skipped", "Released", "Job failed with 3"]

@@ -170,6 +170,10 @@ def _span(episode: Episode, now_us: int | None) -> Span:
             tone,
             cycle=episode.cycle,
         )
+    if episode.end == ends.RELEASED and episode.exit_code:
+        end, tone = f"Job failed with {episode.exit_code}", "bad"
+    elif episode.end == ends.RELEASED and episode.skipped:
+        end = "Job skipped"
     return Span(
         key=_key(episode),
         owner=episode.owner,
