@@ -30,6 +30,7 @@ QUOTAS = {
     "etcd": "sessions = 1\nttl_ms = 60000",
     "etcd-rate": "requests_per_second = 2",
     "survivor": "locks = 1",
+    "near": "locks = 1",
 }
 
 
@@ -69,6 +70,15 @@ async def test_both_python_clients_name_the_quota(served):
         with pytest.raises(QuotaExceeded, match="quota ttl_ms = 20000"):
             client.acquire("p/2", ttl=21)
         client.acquire("p/2", ttl=20).release()
+
+
+def test_the_leader_names_a_principal_near_its_quota(served):
+    def shown():
+        line = 'raftlock_quota_usage_ratio{principal="near",quota="locks"} 1.0'
+        return sum(line in served.native.get(i, "/metrics")[1] for i in served.ids)
+
+    with Client(served.native.endpoints, access_key="near") as client, client.lock("n/1"):
+        eventually(lambda: shown() == 1, "the metric on one node")
 
 
 def test_python_waits_for_the_rate(served):

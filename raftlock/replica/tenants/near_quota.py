@@ -14,8 +14,10 @@ NEAR_RATIO = 0.8
 NEAREST_MAX = 10
 """For each quota. It bounds the series of the metric, however many principals there are."""
 REVIEW_SLICE = 1_000
-"""A slice ends after the shard of the counts that reaches this many principals."""
-REVIEW_PAUSE_US = 10_000_000
+"""A slice ends once it has passed this many principals."""
+LOOKUP_WORK = 4
+"""Looking up a quota counts as this many more."""
+REVIEW_PAUSE_US = 2_000_000
 
 type Nearest = list[tuple[float, str]]
 """(usage divided by the limit, principal), the highest first."""
@@ -51,8 +53,11 @@ class NearQuota:
                 bar = nearest[-1] if len(nearest) == NEAREST_MAX else (NEAR_RATIO, "")
                 for principal in [p for p, count in shard.items() if (count / lowest, p) >= bar]:
                     limit = getattr(quotas.of(principal), name)
-                    if limit is not None and (ratio := shard[principal] / (limit or 1)) >= bar[0]:
+                    if limit is not None and (ratio := counts[principal] / (limit or 1)) >= bar[0]:
                         nearest.append((ratio, principal))
+                    if (seen := seen + LOOKUP_WORK) >= REVIEW_SLICE:
+                        seen = 0
+                        yield True
                 nearest = nlargest(NEAREST_MAX, nearest)
                 if (seen := seen + len(shard)) >= REVIEW_SLICE:
                     seen = 0

@@ -170,7 +170,7 @@ def test_only_the_nearest_of_many_principals_are_kept():
 
     near.review(usage, quotas, 0)
     assert not near.by_quota
-    for step in range(5):
+    for step in range(19):
         near.review(usage, quotas, step * 100 * MS)
 
     users = [f"user{2_999 - n}" for n in range(NEAREST_MAX - 1)]

@@ -1,7 +1,7 @@
 """`raftlock recover`: builds a new cluster from a backup, or from one node's data."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -264,7 +264,7 @@ def recover(
     emit(as_json, values, text)
 
 
-def _node_config(file: Path, flags: dict[str, object]) -> ServerConfig:
+def _node_config(file: Path, flags: Mapping[str, object]) -> ServerConfig:
     """Return the configuration that `raftlock server` would run with. Raise UsageError."""
     arguments = [f"--{name}={value}" for name, value in flags.items() if value is not None]
     try:
