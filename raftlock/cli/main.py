@@ -24,6 +24,7 @@ SECTIONS = {
         "check": ("commands.locks.inspect:check", "Check whether a token still holds a lock."),
         "get": ("commands.locks.inspect:get", "Show who holds a lock, and who waits for it."),
         "list": ("commands.locks.list_locks:list_locks", "List locks, sorted by name."),
+        "top": ("commands.locks.top:top", "Show who has the most locks."),
         "watch": ("commands.locks.watch:watch", "Print the changes of locks as they happen, until Ctrl-C."),
         "force-release": ("commands.locks.force_release:force_release", "Revoke locks that are held by someone else."),
         "history": ("audit.history:history", "Show who held or waited for a lock, and why each hold ended."),

@@ -518,20 +518,21 @@ class AsyncClient:
         *,
         prefix: str = "",
         owner: str | None = None,
+        principal: str | None = None,
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
     ) -> list[values.LockInfo]:
-        """Return every holder of every name, filtered by at most one of `prefix`, `owner` and `session`.
+        """Return every holder of every name, by at most one of `prefix`, `owner`, `principal` and `session`.
 
-        With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
+        With `waiting=True`, return an owner's or principal's waiters instead. A session's list
         includes its offers and waiters, each under its first name only. Locks are fetched in pages
         of up to 1,000. Each page is consistent, but the table may change between pages.
 
         It covers all shards, and fails if one that it needs does not answer. A session belongs to
         one shard, so list it with `shard(n).list(session=...)`.
         """
-        by, what = listing.selection(prefix, owner, session, waiting)
+        by, what = listing.selection(prefix, owner, principal, session, waiting)
         pages = listing.pages(self._dispatcher, by, what, stale)
         return [info async for page in pages for info in page]
 
@@ -540,12 +541,13 @@ class AsyncClient:
         *,
         prefix: str = "",
         owner: str | None = None,
+        principal: str | None = None,
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
     ) -> AsyncIterator[builtins.list[values.LockInfo]]:
         """Yield the result of `list` one page at a time. A page may be empty."""
-        by, what = listing.selection(prefix, owner, session, waiting)
+        by, what = listing.selection(prefix, owner, principal, session, waiting)
         async for page in listing.pages(self._dispatcher, by, what, stale):
             yield page
 

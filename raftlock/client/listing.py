@@ -6,7 +6,7 @@ from typing import Any
 
 from raftlock.client import arguments
 from raftlock.client.deferred import values
-from raftlock.client.errors import Unavailable, forcing_of
+from raftlock.client.errors import BadRequest, RaftlockError, Unavailable, forcing_of
 from raftlock.client.net.dispatcher import Dispatcher
 from raftlock.client.net.router import Channel
 from raftlock_wire import answers, limits
@@ -55,23 +55,30 @@ async def describe(
 
 
 def selection(
-    prefix: str, owner: str | None, session: int | None, waiting: bool
+    prefix: str, owner: str | None, principal: str | None, session: int | None, waiting: bool
 ) -> tuple[ListBy, str | int]:
     """Return the fields `by` and `what` for the filters of `AsyncClient.list`. Raise ValueError."""
-    if (prefix != "") + (owner is not None) + (session is not None) > 1:
-        raise ValueError("list: pass at most one of prefix, owner and session")
+    if (prefix != "") + sum(one is not None for one in (owner, principal, session)) > 1:
+        raise ValueError("list: pass at most one of prefix, owner, principal and session")
     arguments.flag("waiting", waiting)
-    if waiting and owner is None:
-        raise ValueError("waiting: True requires an owner; `get` shows the queue of a name")
+    if waiting and owner is None and principal is None:
+        raise ValueError(
+            "waiting: True requires an owner or a principal; `get` shows the queue of a name"
+        )
     if session is not None:
         if type(arguments.plain(session)) is not int:
             raise ValueError(f"session: {session!r} is not an integer")
         return ListBy.SESSION, session
-    name, what = ("prefix", prefix) if owner is None else ("owner", owner)
+    name, what, by = "prefix", prefix, ListBy.HOLDERS_BY_PREFIX
+    if owner is not None:
+        name, what = "owner", owner
+        by = ListBy.WAITERS_BY_OWNER if waiting else ListBy.HOLDERS_BY_OWNER
+    elif principal is not None:
+        name, what = "principal", principal
+        by = ListBy.WAITERS_BY_PRINCIPAL if waiting else ListBy.HOLDERS_BY_PRINCIPAL
     if not isinstance(what, str):
         raise ValueError(f"{name}: {what!r} is not a string")
-    by_owner = ListBy.WAITERS_BY_OWNER if waiting else ListBy.HOLDERS_BY_OWNER
-    return ListBy.HOLDERS_BY_PREFIX if owner is None else by_owner, what
+    return by, what
 
 
 async def pages(dispatcher: Dispatcher, by: ListBy, what: str | int, stale: bool) -> Pages:
@@ -87,6 +94,10 @@ async def pages(dispatcher: Dispatcher, by: ListBy, what: str | int, stale: bool
         except Unavailable:
             if has_begun or count == dispatcher.router.count:
                 raise
+        except BadRequest as error:
+            if error.field in ("by", "code"):
+                raise RaftlockError("a node's release is too old for this list") from error
+            raise
 
 
 def _merged_pages(dispatcher: Dispatcher, by: ListBy, what: str | int, stale: bool) -> Pages:

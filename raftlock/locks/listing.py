@@ -5,6 +5,8 @@ A page takes a bounded time, so it may be short or empty. Its cursor says where 
 
 from collections.abc import Callable, Iterator
 from itertools import chain
+from operator import attrgetter
+from typing import NamedTuple
 
 from msgspec.structs import asdict
 
@@ -29,11 +31,35 @@ SCAN_STEPS_MAX = 20_000
 FROM_THE_START = "!" * (RESOURCE_SIZE_MAX + 1)
 """The cursor of a list that has passed no name yet. An empty cursor would end the list. As it is
 longer than any name, a list by owner also puts it before its position among the claimed grants."""
+PREFIXES_PER_PAGE_MAX = 4
+"""How many of a reader's prefixes one page searches for an owner's locks."""
+_AFTER_ALL = "\U0010ffff" * (RESOURCE_SIZE_MAX // 4)
+"""With a prefix before it, it sorts after every name that has that prefix."""
 
 type Found = tuple[Grant | Waiter, str]
 """A grant or a waiter, and the one of its resources under which it is shown."""
 type Rows = Iterator[tuple[str, Found | None]]
 """What a list goes through, each with the cursor that follows it. None ends the page early."""
+
+
+class _Whose(NamedTuple):
+    """What a list by owner or principal selects."""
+
+    index: int
+    """The kind of index that has them."""
+    name: str
+    within: tuple[str, ...]
+
+    @property
+    def name_of(self) -> Callable[[Grant | Waiter], str]:
+        """Return the function that reads the field which `name` is compared with."""
+        return attrgetter("owner" if self.index == ListBy.OWNER else "principal")
+
+    def claims(self, of: Grant | Waiter) -> Iterator[tuple[int, str]]:
+        """Yield the position and the name of each claim that may be shown."""
+        for position, claim in enumerate(of.claims, 1):
+            if claim.resource.startswith(self.within):
+                yield position, claim.resource
 
 
 def get(state: State, resource: str) -> LockInfo | None:
@@ -66,16 +92,26 @@ def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
 
 
 def list_page(
-    state: State, by: int, what: str | int, cursor: str, limit: int
+    state: State, by: int, what: str | int, cursor: str, limit: int, within: tuple[str, ...] = ("",)
 ) -> tuple[list[LockInfo], str]:
-    """Return one page of a list and the cursor of the next, which is empty at the end."""
+    """Return one page of a list and the cursor of the next, which is empty at the end.
+
+    A list by owner or principal has only names with one of the prefixes `within`, also in its cursor.
+    """
     if isinstance(what, int):
         session = state.session(what)
         if session is None or session.ended:
             return [], ""
         return _session_page(state, session, cursor, limit)
-    rows, shown = _LISTS[by]
-    found, cursor = _cut(state, rows(state, what, cursor), limit, PAGE_STEPS_MAX)
+    if by == ListBy.PREFIX:
+        rows = _oldest_holders(state, _names(state, what, f"{_last_name(cursor)}\0"), cursor)
+    elif by == ListBy.HOLDERS_BY_PREFIX:
+        rows = _all_holders(state, what, cursor)
+    else:
+        index, rows_of = _BY_CLIENT[by]
+        rows = rows_of(state, _Whose(index, what, within), cursor)
+    found, cursor = _cut(state, rows, limit, PAGE_STEPS_MAX)
+    shown = _claim_info if by >= ListBy.HOLDERS_BY_PREFIX else _info
     return [shown(state, *one) for one in found], cursor
 
 
@@ -156,28 +192,34 @@ def _of_resource(state: State, resource: str, cursor: str) -> Rows:
         yield _cursor(waiter.session, waiter.slot, waiter.n, waiter.wall_us), (waiter, resource)
 
 
-def _names(state: State, by: int, what: str, start: str) -> Iterator[str | None]:
-    """Yield the names with a prefix, or of an owner, from `start` on. None ends the page early.
+def _names(
+    state: State, prefix: str, start: str, whose: _Whose | None = None
+) -> Iterator[str | None]:
+    """Yield the names with a prefix, from `start` on. None ends the page early.
 
     While the index is being built, pages are empty and the cursor stays. Unlike a refusal, that
     shows the client that the list is progressing, so it does not time out on a large table.
     """
-    index = state.index.ready(by, what)
+    index = state.index.ready(*(whose[:2] if whose else (ListBy.PREFIX, prefix)))
     if index is None:
         yield None
         return
-    before_name = owner_prefix(what) if by == ListBy.OWNER else ""
-    prefix = before_name or what
+    before_name = owner_prefix(whose.name) if whose else ""
+    prefix = before_name + prefix
     for key in index.keys_from(max(prefix, before_name + start), steps=PAGE_STEPS_MAX):
         if key is not None and not key.startswith(prefix):
             return
         yield key and key[len(before_name) :]
 
 
-def _oldest_holders(state: State, what: str, cursor: str, by: int = ListBy.PREFIX) -> Rows:
-    """Go through the names that follow the cursor, which is the last name."""
-    last = "" if cursor == FROM_THE_START else cursor
-    for name in _names(state, by, what, f"{last}\0"):
+def _last_name(cursor: str) -> str:
+    return "" if cursor == FROM_THE_START else cursor
+
+
+def _oldest_holders(state: State, names: Iterator[str | None], cursor: str) -> Rows:
+    """Go through names that follow the cursor, which is the last name."""
+    last = _last_name(cursor)
+    for name in names:
         if name is None:
             yield last or FROM_THE_START, None
         elif grant := state.lookup(last := name):
@@ -188,7 +230,7 @@ def _all_holders(state: State, prefix: str, cursor: str) -> Rows:
     """Go through each holder of the names with a prefix. The cursor is "token:name"."""
     number, _, last = cursor.partition(":")
     (token,) = _numbers(number, 1)
-    for name in _names(state, ListBy.PREFIX, prefix, last):
+    for name in _names(state, prefix, last):
         if name is None:
             yield cursor or "0:", None
             return
@@ -196,30 +238,42 @@ def _all_holders(state: State, prefix: str, cursor: str) -> Rows:
             yield (cursor := f"{grant.token}:{name}"), (grant, name)
 
 
-def _held_by_owner(state: State, owner: str, cursor: str) -> Rows:
-    """Go through an owner's exclusive locks by name, and then its other grants by token."""
+def _held(state: State, whose: _Whose, cursor: str) -> Rows:
+    """Go through a client's exclusive locks by name, and then its other grants by token."""
     if cursor != FROM_THE_START and cursor.startswith(FROM_THE_START):
-        return _claimed_by_owner(state, owner, _numbers(cursor.removeprefix(FROM_THE_START), 2))
-    exclusive = _oldest_holders(state, owner, cursor, ListBy.OWNER)
-    return chain(exclusive, _claimed_by_owner(state, owner, (0, 0)))
+        return _claimed(state, whose, _numbers(cursor.removeprefix(FROM_THE_START), 2))
+    return chain(_exclusive(state, whose, cursor), _claimed(state, whose, (0, 0)))
 
 
-def _claimed_by_owner(state: State, owner: str, after: tuple[int, ...]) -> Rows:
-    pages, steps = state.grants.claimed.pages, 0
+def _exclusive(state: State, whose: _Whose, cursor: str) -> Rows:
+    searched = 0
+    for prefix in sorted(whose.within):
+        # That also skips a prefix which an earlier one covers.
+        if _last_name(cursor) >= (end := prefix + _AFTER_ALL) and prefix:
+            continue
+        if searched == PREFIXES_PER_PAGE_MAX:
+            yield cursor, None
+        names = _names(state, prefix, f"{_last_name(cursor)}\0", whose)
+        yield from _oldest_holders(state, names, cursor)
+        cursor, searched = end, searched + 1
+
+
+def _claimed(state: State, whose: _Whose, after: tuple[int, ...]) -> Rows:
+    pages, steps, name_of = state.grants.claimed.pages, 0, whose.name_of
     for number in state.grants.claimed.page_numbers.irange(after[0] // PAGE_TOKENS):
         if steps >= SCAN_STEPS_MAX:
             yield FROM_THE_START + _cursor(number * PAGE_TOKENS, 0), None
         page = pages[number]
         steps += 8 + len(page)
-        for token in sorted([token for token, grant in page.items() if grant.owner == owner]):
-            for position, claim in enumerate(page[token].claims, 1):
+        for token in sorted([token for token, one in page.items() if name_of(one) == whose.name]):
+            for position, name in whose.claims(page[token]):
                 if (token, position) > after:
-                    yield FROM_THE_START + _cursor(token, position), (page[token], claim.resource)
+                    yield FROM_THE_START + _cursor(token, position), (page[token], name)
 
 
-def _waiting_by_owner(state: State, owner: str, cursor: str) -> Rows:
+def _waiting(state: State, whose: _Whose, cursor: str) -> Rows:
     """Go through the sessions' waiters. The cursor is "bucket:session:slot:claim"."""
-    after, steps = _numbers(cursor, 4), 0
+    after, steps, name_of = _numbers(cursor, 4), 0, whose.name_of
     for number, bucket in enumerate(state.sessions.buckets[after[0] :], after[0]):
         for session_id in sorted([key for key, session in bucket.items() if session.waiting]):
             if (number, session_id) < after[:2]:
@@ -229,20 +283,20 @@ def _waiting_by_owner(state: State, owner: str, cursor: str) -> Rows:
             session = bucket[session_id]
             steps += 4 * len(session.waiting)
             for waiter in map(session.waiter, sorted(session.waiting)):
-                for position, claim in enumerate(waiter.claims if waiter.owner == owner else (), 1):
+                for position, name in whose.claims(waiter) if name_of(waiter) == whose.name else ():
                     if (key := (number, session_id, waiter.slot, position)) > after:
-                        yield _cursor(*key), (waiter, claim.resource)
+                        yield _cursor(*key), (waiter, name)
         steps += len(bucket)
         if steps >= SCAN_STEPS_MAX:
             yield _cursor(number + 1, 0, 0, 0), None
 
 
-_LISTS: dict[int, tuple[Callable[[State, str, str], Rows], Callable[..., LockInfo]]] = {
-    ListBy.PREFIX: (_oldest_holders, _info),
-    ListBy.OWNER: (_held_by_owner, _info),
-    ListBy.HOLDERS_BY_PREFIX: (_all_holders, _claim_info),
-    ListBy.HOLDERS_BY_OWNER: (_held_by_owner, _claim_info),
-    ListBy.WAITERS_BY_OWNER: (_waiting_by_owner, _claim_info),
+_BY_CLIENT: dict[int, tuple[int, Callable[[State, _Whose, str], Rows]]] = {
+    ListBy.OWNER: (ListBy.OWNER, _held),
+    ListBy.HOLDERS_BY_OWNER: (ListBy.OWNER, _held),
+    ListBy.WAITERS_BY_OWNER: (ListBy.OWNER, _waiting),
+    ListBy.HOLDERS_BY_PRINCIPAL: (ListBy.HOLDERS_BY_PRINCIPAL, _held),
+    ListBy.WAITERS_BY_PRINCIPAL: (ListBy.HOLDERS_BY_PRINCIPAL, _waiting),
 }
 
 

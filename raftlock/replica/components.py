@@ -16,6 +16,7 @@ from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.admission.inbox import Inbox
 from raftlock.replica.admission.local import LocalRequests
 from raftlock.replica.admission.refusal_counts import RefusalCounts
+from raftlock.replica.admission.top import TopQueries
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.apply.completions import Completions
 from raftlock.replica.apply.maintenance import Maintenance
@@ -295,6 +296,8 @@ class Components:
             recorder=self.recorder,
             applier=self.applier,
         )
+        top = TopQueries(scheduler, self.applier, lambda: self.quotas.rules)
+        self.leadership.answer_top = top.answer
         checks = Checks(
             configured=config.placement,
             applier=self.applier,
@@ -302,6 +305,7 @@ class Components:
             clients=self.clients,
             budget=budget,
             quotas=self.quotas,
+            top=top,
             refusals=self.refusals,
         )
         local = LocalRequests(

@@ -222,7 +222,7 @@ def test_acquire_takes_claims(client, raftlock):
     [
         (("watch",), "give either NAME or --prefix"),
         (("watch", "x", "--cursor", "7"), "cursor: '7' is not CLUSTER:INDEX:POSITION"),
-        (("list", "--waiting"), "--waiting needs --owner or --session"),
+        (("list", "--waiting"), "--waiting needs --owner, --principal or --session"),
         (("force-release", "--prefix", "x", "--all"), "--all can be used only with NAME"),
         (("elect", "x", "v" * 1_001, "--", "true"), "must be 0 to 1000 bytes"),
         (("elect", "x", "--", "echo", "hello"), "give NAME and VALUE before --"),

@@ -26,6 +26,8 @@ SELECTIONS = {
     ListBy.HOLDERS_BY_PREFIX: ("", "a"),
     ListBy.HOLDERS_BY_OWNER: OWNERS,
     ListBy.WAITERS_BY_OWNER: OWNERS,
+    ListBy.HOLDERS_BY_PRINCIPAL: ("", "nobody"),
+    ListBy.WAITERS_BY_PRINCIPAL: ("", "nobody"),
 }
 
 

@@ -147,6 +147,11 @@ def _resources(field: str, value: Any, _previous: Any) -> None:
         _resource(field, resource, None)
 
 
+def _prefixes(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not tuple or any(type(prefix) is not str for prefix in value):
+        raise BadField(field, f"{_show(value)} is not a list of texts")
+
+
 def _metadata(field: str, value: Any, _previous: Any) -> None:
     if value is None:
         return
@@ -279,14 +284,16 @@ FIELDS: dict[int, dict[str, Rule]] = {
     Op.BEGIN_RUN: {**_JOB, "waited_ms": _integer(0)},
     Op.FINISH_RUN: {**_JOB, "exit_code": _integer(-255, (1 << 32) - 1)},
     Op.NODE_DETAILS: {"resources": _resources},
+    Op.TOP: {"prefixes": _resources},
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 
 GATEWAY_FIELDS: dict[int, dict[str, Rule]] = {
     **FIELDS,
     Op.ACQUIRE_KEYED: {"nonce": _nonce, "claims": _claims, **_TERMS, "ttl_ms": _ttl},
+    Op.LIST_WITHIN: {**FIELDS[Op.LIST], "prefixes": _prefixes},
 }
-"""The same for a gateway."""
+"""The same for a gateway, and for a follower that forwards."""
 
 OPTIONAL_REASON = frozenset({Op.ADD_MEMBER, Op.PROMOTE_MEMBER, Op.REMOVE_MEMBER})
 """The requests that may end in one more field, a reason for the audit."""

@@ -69,6 +69,8 @@ class Op(IntEnum):
     """An acquire that its idempotency key identifies. Only a gateway sends it."""
     NODE_DETAILS = 64
     """What the web page shows of the node that is asked, beyond its status."""
+    TOP = 66
+    """The principals, owners and prefixes that have the most locks."""
     BEGIN_RUN = 67
     """Ask whether the job of a held lock is due in this period (P8)."""
     FINISH_RUN = 68
@@ -78,6 +80,8 @@ class Op(IntEnum):
     """The hello of a gateway, whose requests then state their senders."""
     REPORT_REFUSAL = 65
     """A gateway has refused a caller's credential."""
+    LIST_WITHIN = 71
+    """What a node makes of a LIST by owner or principal, if the client may read only some prefixes."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32
@@ -147,6 +151,8 @@ class ListBy(IntEnum):
     """Every holder of each name. From here on, the infos also state their claims."""
     HOLDERS_BY_OWNER = 11
     WAITERS_BY_OWNER = 12
+    HOLDERS_BY_PRINCIPAL = 13
+    WAITERS_BY_PRINCIPAL = 14
 
 
 class GrantState(IntEnum):

@@ -3,8 +3,8 @@
 An answer does not name its type, which follows from the request's code and the answer's status.
 Elements that a newer server appends are ignored. Anything malformed raises BadFrame.
 
-`ANSWERS` and `EVENTS` are open: `keys` and `watching` add their own records when they are imported,
-so that a client that only takes locks loads neither.
+`ANSWERS` and `EVENTS` are open: `keys`, `top` and `watching` add their own records when they are imported,
+so that a client that only takes locks loads none.
 """
 
 from collections.abc import Callable, Sequence

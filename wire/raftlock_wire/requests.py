@@ -326,6 +326,13 @@ class List(Request, tag=int(Op.LIST)):
     stale: bool
 
 
+class ListWithin(List, tag=int(Op.LIST_WITHIN)):
+    prefixes: tuple[str, ...]
+
+    def check(self) -> None:
+        check_request(self.fields(), GATEWAY_FIELDS)
+
+
 class Describe(Request, tag=int(Op.DESCRIBE)):
     resource: str
     cursor: str
@@ -370,6 +377,11 @@ class NodeStatus(Request, tag=int(Op.NODE_STATUS)):
 class NodeDetails(Request, tag=int(Op.NODE_DETAILS)):
     resources: tuple[str, ...]
     """Empty for those with the longest queues."""
+
+
+class Top(Request, tag=int(Op.TOP)):
+    prefixes: tuple[str, ...]
+    """Empty for all that the client may read."""
 
 
 class Members(Request, tag=int(Op.MEMBERS)):

@@ -22,7 +22,9 @@ _ORDERS: dict[ListBy, Callable[[LockInfo], Any]] = {
     # Python compares code points, which is the order of their UTF-8 bytes.
     ListBy.HOLDERS_BY_PREFIX: lambda info: info.resource,
     ListBy.HOLDERS_BY_OWNER: _by_owner,
+    ListBy.HOLDERS_BY_PRINCIPAL: _by_owner,
     ListBy.WAITERS_BY_OWNER: lambda _: 0,
+    ListBy.WAITERS_BY_PRINCIPAL: lambda _: 0,
 }
 
 

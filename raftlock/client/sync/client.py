@@ -412,13 +412,14 @@ class Client:
         *,
         prefix: str = "",
         owner: str | None = None,
+        principal: str | None = None,
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
     ) -> list[values.LockInfo]:
-        """Return every holder of every name, filtered by at most one of `prefix`, `owner` and `session`.
+        """Return every holder of every name, by at most one of `prefix`, `owner`, `principal` and `session`.
 
-        With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
+        With `waiting=True`, return an owner's or principal's waiters instead. A session's list
         includes its offers and waiters, each under its first name only. Locks are fetched in pages
         of up to 1,000. Each page is consistent, but the table may change between pages.
 
@@ -429,6 +430,7 @@ class Client:
             AsyncClient.list,
             prefix=prefix,
             owner=owner,
+            principal=principal,
             session=session,
             waiting=waiting,
             stale=stale,
@@ -439,6 +441,7 @@ class Client:
         *,
         prefix: str = "",
         owner: str | None = None,
+        principal: str | None = None,
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
@@ -446,7 +449,12 @@ class Client:
         """Yield the result of `list` one page at a time. A page may be empty."""
         engine = self._running()
         pages = self._on(engine).list_pages(
-            prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale
+            prefix=prefix,
+            owner=owner,
+            principal=principal,
+            session=session,
+            waiting=waiting,
+            stale=stale,
         )
 
         async def next_page() -> builtins.list[values.LockInfo] | None:

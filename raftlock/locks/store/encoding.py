@@ -61,8 +61,13 @@ def owners_of(stored: Sequence[Stored]) -> list[str]:
     return [grant.owner for grant in _decode_owners(_as_array(stored))]
 
 
+def principals_of(stored: Sequence[Stored]) -> list[str]:
+    """Return the principal of each grant."""
+    return [grant.principal for grant in _decode_all(_as_array(stored))]
+
+
 def may_be_owned(stored: Sequence[Stored], owner: str) -> list[bool]:
-    """Return for each grant whether it may be this owner's. Only False is certain."""
+    """Return for each grant whether this may be its owner or its principal. Only False is certain."""
     encoded = _encode(owner)
     return [one.find(encoded) >= 0 for one in stored]
 

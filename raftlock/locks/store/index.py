@@ -1,6 +1,7 @@
-"""An ordered index of locks, by name or by owner and name, which is built in slices.
+"""An ordered index of locks, by name, which is built in slices.
 
-One by owner has only plain grants, since a shared name may have any number of owners.
+The owner or the principal may come before the name. Such an index has only plain grants, since a shared
+name may have any number of holders.
 """
 
 from bisect import bisect_left
@@ -9,7 +10,7 @@ from itertools import compress
 
 from sortedcontainers import SortedDict
 
-from raftlock.locks.store.encoding import Stored, may_be_owned, owners_of
+from raftlock.locks.store.encoding import Stored, may_be_owned, owners_of, principals_of
 from raftlock.locks.store.grants import Grants
 from raftlock_wire.messages import ListBy
 
@@ -32,7 +33,7 @@ class Index:
     """
 
     def __init__(self, grants: Grants, by: int, scope: str | None) -> None:
-        """`scope`: the one prefix or owner whose locks it takes; None for all locks."""
+        """`scope`: the one prefix, owner or principal whose locks it takes; None for all locks."""
         self._grants = grants
         self.by, self.scope = by, scope
         self.leaves: SortedDict = SortedDict({"": []})
@@ -57,20 +58,21 @@ class Index:
         """Return whether it takes every lock with this prefix, or of this owner."""
         if by != self.by or self.scope is None:
             return by == self.by
-        return what == self.scope if by == ListBy.OWNER else what.startswith(self.scope)
+        return what.startswith(self.scope) if by == ListBy.PREFIX else what == self.scope
 
     def _entries(self, names: list[str], grants: Sequence[Stored]) -> list[tuple[str, str]]:
         """Return (key, name) of those of these locks that are in the scope."""
         scope = self.scope
-        if self.by != ListBy.OWNER:
+        if self.by == ListBy.PREFIX:
             return [(name, name) for name in names if not scope or name.startswith(scope)]
         if scope is not None:
             # A search of the bytes is several times as fast as decoding them.
             wanted = may_be_owned(grants, scope)
             names, grants = list(compress(names, wanted)), list(compress(grants, wanted))
+        holders = owners_of(grants) if self.by == ListBy.OWNER else principals_of(grants)
         return [
             (owner_prefix(owner) + name, name)
-            for owner, name in zip(owners_of(grants), names, strict=True)
+            for owner, name in zip(holders, names, strict=True)
             if scope is None or owner == scope
         ]
 
@@ -79,7 +81,7 @@ class Index:
     ) -> list[tuple[str, str]]:
         """Return the same for names that may be free by now, given their plain grants."""
         entries = self._entries(list(compress(names, stored)), list(filter(None, stored)))
-        if self.by != ListBy.OWNER and self._grants.claimed.count:
+        if self.by == ListBy.PREFIX and self._grants.claimed.count:
             entries += self._entries(list(filter(self._grants.claimed.holders, names)), ())
         return entries
 
@@ -105,7 +107,7 @@ class Index:
     def _read_bucket(self, number: int) -> int:
         """Take the entries of a bucket as the next to insert. Return the steps that this took."""
         bucket = self._grants.buckets[number]
-        if self.by == ListBy.OWNER:
+        if self.by != ListBy.PREFIX:
             names, grants = list(bucket), list(bucket.values())
         else:
             names, grants = [*bucket, *self._grants.claimed.buckets.get(number, ())], []

@@ -17,6 +17,7 @@ from raftlock.replica.access.principals import (
 from raftlock.replica.access.quotas import Quotas
 from raftlock_wire.answers import Forbidden
 from raftlock_wire.keys import NO_END, Delete, Put, parts_of
+from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.messages import ListBy
 from raftlock_wire.requests import (
     AcquireClaims,
@@ -28,6 +29,7 @@ from raftlock_wire.requests import (
     ReadKeys,
     Renew,
     Request,
+    Top,
     Watch,
     WatchKeys,
     WriteKeys,
@@ -192,12 +194,20 @@ def may_watch(request: Watch, rights: Rights) -> bool:
     return request.name.startswith(rights.read)
 
 
-def _may_list(request: List | Watch, rights: Rights, attached: Collection[int]) -> bool:
+def _may_list(request: List | Top | Watch, rights: Rights, attached: Collection[int]) -> bool:
     if isinstance(request, Watch):
         return may_watch(request, rights)
+    if isinstance(request, Top):
+        if request.prefixes:
+            return all(prefix.startswith(rights.read) for prefix in request.prefixes)
+        # Admission puts the client's prefixes in the request, so they must fit.
+        return rights.reads_all or 0 < len(rights.read) <= CLAIMS_MAX
     if request.by in (ListBy.PREFIX, ListBy.HOLDERS_BY_PREFIX):
         return str(request.what).startswith(rights.read)
-    return rights.reads_all or (request.by == ListBy.SESSION and request.what in attached)
+    if request.by == ListBy.SESSION:
+        return rights.reads_all or request.what in attached
+    # Admission narrows a list by owner or principal to these prefixes.
+    return bool(rights.read)
 
 
 def _may_audit(request: AuditRead, rights: Rights, _: Collection[int]) -> bool:

@@ -11,7 +11,9 @@ from raftlock.replica.access.authorization import denied, forbidden
 from raftlock.replica.access.concealing import ids_to_conceal
 from raftlock.replica.admission.budget import Budget
 from raftlock.replica.admission.enforcement import Enforcement
+from raftlock.replica.admission.narrowing import narrow_lists
 from raftlock.replica.admission.refusal_counts import RefusalCounts
+from raftlock.replica.admission.top import TopQueries
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.connections import Clients
@@ -21,7 +23,15 @@ from raftlock.replica.members.confirmation import Confirmation
 from raftlock.replica.shards import JOIN_RETRY_MS, placement_of, refusal_by_placement
 from raftlock.upgrade.forwarding import LINKS_SINCE
 from raftlock_wire.keys import Compare, KeysRefused, Problem, Put, parts_of
-from raftlock_wire.requests import ForceRelease, KeepAlive, ReadKeys, WriteKeys
+from raftlock_wire.requests import (
+    ForceRelease,
+    KeepAlive,
+    List,
+    ListWithin,
+    ReadKeys,
+    Top,
+    WriteKeys,
+)
 from raftlock_wire.shards import UNCONFIRMED
 
 OLD_VERSION = "version"
@@ -51,6 +61,7 @@ class Checks:
         clients: Clients,
         budget: Budget,
         quotas: Enforcement,
+        top: TopQueries,
         refusals: RefusalCounts,
     ) -> None:
         """`configured` is the shard that this node is configured to be part of."""
@@ -69,6 +80,7 @@ class Checks:
             (_IN_SESSION, _check_attached),
             (kinds_where(lambda op: op.permission in _OF_OPERATORS), _check_not_link),
             (_ALL, _check_rights),
+            (frozenset({List, ListWithin, Top}), narrow_lists),
             (kinds_where(lambda op: op.permission is Permission.FORCE), self._check_forcing),
             (kinds_where(lambda op: op.permission is Permission.KEYS), self._check_values),
             (kinds_where(lambda op: op.attaches), self._reserve_sessions),
@@ -80,6 +92,7 @@ class Checks:
             (_ALL, clients.forwarding),
         )
         self.before_answer: Sequence[Check] = (
+            (_ALL, top.observe),
             (
                 kinds_where(
                     lambda op: op.scope is not Scope.NONE or op.attaches or op.route is Route.RENEW

@@ -133,7 +133,7 @@ class LocalRequests:
 
     def _read_stale(self, request: Get | Describe | List) -> Answer:
         applier, now_us = self._applier, self._now_us
-        if type(request) is List:
+        if isinstance(request, List):
             applier.wake_maintenance()
         age_ms = 0 if self._leadership.serving else max(0, (now_us - applier.fresh_us) // 1_000)
         return read_answer(applier.table, request, age_ms=age_ms, leases=None, now_us=now_us)

@@ -1,6 +1,6 @@
 """A decoded client frame, and the refusals that all checks share."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from raftlock.locks.operations import OPERATIONS, Operation, Route
@@ -9,6 +9,7 @@ from raftlock.replica.clients.key_writes import classify_write
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.codec import array_body_offset, array_header, split_array
 from raftlock_wire.limits import LIST_PAGE_MAX, PAGES_PER_CONNECTION_MAX
+from raftlock_wire.own import pack_own
 from raftlock_wire.requests import (
     AcquireClaims,
     AcquireKeyed,
@@ -16,6 +17,7 @@ from raftlock_wire.requests import (
     List,
     NodeDetails,
     Request,
+    Top,
     WriteKeys,
 )
 
@@ -102,6 +104,15 @@ class Frame:
             self.payload = array_header(len(self.requests)) + self._encodings(self.requests)
             self._classify()
 
+    def substitute(self, others: Mapping[int, Request]) -> None:
+        """Put other requests in the places of some, which are given by their `id()`."""
+        self.repack()
+        pairs = zip(split_array(self.payload), self.requests, strict=True)
+        parts = [pack_own(others[id(one)]) if id(one) in others else part for part, one in pairs]
+        self.payload = array_header(len(parts)) + b"".join(parts)
+        self.requests = [others.get(id(one), one) for one in self.requests]
+        self._classify()
+
     def encode_logged(self) -> bytes:
         """Return the client's encodings of `logged`, concatenated."""
         if self.unlogged:
@@ -129,7 +140,7 @@ def page_rows(request: Request) -> int:
     if type(request) is NodeDetails:
         # Without names, it compares queues, which takes as long as several pages.
         return len(request.resources) or PAGES_PER_CONNECTION_MAX * LIST_PAGE_MAX
-    return LIST_PAGE_MAX if type(request) is List else 0
+    return LIST_PAGE_MAX if isinstance(request, List | Top) else 0
 
 
 def bad_request(request_id: int, field: str, problem: str) -> BadRequest:

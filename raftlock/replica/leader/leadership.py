@@ -68,6 +68,7 @@ from raftlock_wire.requests import (
     ReadLease,
     Renew,
     Request,
+    Top,
 )
 from raftlock_wire.status import Status
 
@@ -111,6 +112,7 @@ class Leadership:
         self.member_requests: list[Read] = []
         """Confirmed requests about the members, for `Members` to answer."""
         self.wake_members = self.wake_maintenance = wake_nobody
+        self.answer_top: Callable[[Top, str, int], Answer] = lambda top, *_: overloaded(top.id)
         self.count_refusal: Callable[[ClientConnection, Answer], None] = lambda _, __: None
         """Told of unlogged FORBIDDEN answers, for the audit."""
         self.renewals = Renewals(
@@ -321,10 +323,13 @@ class Leadership:
                 return queries.check(table, request)
             case Get() | Describe() | List():
                 self.pages -= page_rows(request)
-                if type(request) is List:
+                if isinstance(request, List):
                     # It may need an index that is not built yet.
                     self.wake_maintenance()
                 return read_answer(table, request, age_ms=0, leases=self.leases, now_us=now_us)
+            case Top():
+                self.pages -= page_rows(request)
+                return self.answer_top(request, principal, now_us)
             case ReadKeys():
                 return self._key_reads.keys(table, request)
             case ReadLease():

@@ -17,7 +17,16 @@ from raftlock_wire.answers import (
     SessionExpired,
     SessionOpened,
 )
-from raftlock_wire.requests import Attach, ChangeSetting, Describe, Get, KeepAlive, List, Request
+from raftlock_wire.requests import (
+    Attach,
+    ChangeSetting,
+    Describe,
+    Get,
+    KeepAlive,
+    List,
+    ListWithin,
+    Request,
+)
 
 
 def session_answer(table: LockTable, request: KeepAlive | Attach, principal: str) -> Answer:
@@ -86,8 +95,9 @@ def read_answer(
         answer = description = listing.describe(table, request, age_ms)
         locks = description.locks
     else:
+        within = request.prefixes if type(request) is ListWithin else ("",)
         locks, cursor = listing.list_page(
-            table, request.by, request.what, request.cursor, request.limit
+            table, request.by, request.what, request.cursor, request.limit, within
         )
         answer = LockPage(id=request.id, age_ms=age_ms, locks=locks, cursor=cursor)
     if leases is not None:

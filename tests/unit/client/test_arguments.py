@@ -88,7 +88,9 @@ CALLS: dict[str, Callable[[Any], object]] = {
     "stale: 'x' is not true or false": lambda c: c.get("a", stale="x"),
     "prefix: 5 is not a string": lambda c: c.list(prefix=5),
     "session: 'x' is not an integer": lambda c: c.list(session="x"),
-    "list: pass at most one of prefix, owner and session": lambda c: c.list(prefix="a", owner="b"),
+    "list: pass at most one of prefix, owner, principal and session": lambda c: c.list(
+        prefix="a", owner="b"
+    ),
     "reason: 5 is not a string": lambda c: c.force_release("a", 5, reason=5),
     "since: 'today' is not a datetime": lambda c: c.audit_page(AuditQuestion(since="today")),  # type: ignore[arg-type]
     "until: 2026-11-25 00:00:00+00:00 is not later than since, 2026-11-25 00:00:00+00:00": lambda c: (

@@ -37,6 +37,7 @@ BUDGETS = {
     "raftlock.replica.watches.history.REPLAY_WORK_MAX": 5,
     "raftlock.replica.watches.keys.watcher.SLICE_EVENTS": 20,
     "raftlock.replica.watches.keys.watches.TURN_WORK_MAX": 10,
+    "raftlock.replica.admission.top.SLICE_STEPS": 10,
     # The compression of a block of the log would fall into some request's turn.
     "raftlock.raft.log.BLOCK_SIZE": 1 << 30,
     # Sessions go on ending, as they do while a large one is swept.
@@ -45,6 +46,7 @@ BUDGETS = {
 OWN_BUDGETS = {
     # A list is charged as a full page. A describe must make do with its rows.
     r.List: {"raftlock.locks.listing.PAGE_STEPS_MAX": 30},
+    r.ListWithin: {"raftlock.locks.listing.PAGE_STEPS_MAX": 30},
     # These meet orphans, whose removal is charged to the entry. The other acquires meet none.
     r.Acquire: {"raftlock_wire.limits.STEPS_PER_COMMAND_MAX": 30},
 }
@@ -59,6 +61,7 @@ def lists(node):
     cursors = "", f"{node.grant('full').token}:full", FROM_THE_START + "1:0"
     asked = [(by, what) for by in ListBy if by.name.endswith("PREFIX") for what in ("o", "full")]
     asked += [(by, "ann") for by in ListBy if by.name.endswith("OWNER")]
+    asked += [(by, "") for by in ListBy if by.name.endswith("PRINCIPAL")]
     return [
         *[(by, what, cursor, 5, False) for by, what in asked for cursor in cursors],
         (ListBy.SESSION, node.owner, "", 5, False),
@@ -107,6 +110,7 @@ REQUESTS = {
     r.Attach: lambda node: [(node.owner, node.table.session(node.owner).nonce)],
     r.KeepAlive: lambda node: [(node.owner,)],
     r.NodeStatus: once(),
+    r.Top: lambda _: [((),), (("plain/",),)],
     r.NodeDetails: lambda _: [((),), (tuple(NAMES),)],
     r.Members: once(),
     r.GetSettings: once(),
@@ -144,6 +148,7 @@ REQUESTS = {
     r.Watch: lambda _: [(1, False, "full", None), (2, True, "plain/", None)],
     r.WatchAck: lambda _: [(1, True), (2, True), (1, False), (2, False)],
     r.List: lists,
+    r.ListWithin: lambda node: [(*one, ("a", "o", "x")) for one in lists(node)],
     r.CloseSession: lambda node: [(node.owner,)],
     r.ExpireSession: lambda node: [(node.others[0], node.table.session(node.others[0]).rev)],
     r.IdentifyNode: once("n9:1"),

@@ -147,6 +147,7 @@ class Crowded(Node):
         assert [self.table.has_orphans(name) for name in ("full", "ending")] == [False, True]
         for by, what in (ListBy.SESSION, self.owner), (ListBy.PREFIX, ""), (ListBy.OWNER, "ann"):
             self.do([self.new(r.List, by, what, "", 1, False)])
+        self.do([self.new(r.List, ListBy.HOLDERS_BY_PRINCIPAL, "", "", 1, False)])
         self.nodes.until(lambda: not self.table.index.wants_turn)
         self.nodes.run(100)
 

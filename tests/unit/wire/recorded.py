@@ -601,6 +601,9 @@ def _details(r: Recorder) -> None:
     r.acquire("", (session, 0, 1), "order:1")
     r.acquire("", (session, 1, 1), "order:1", wait_ms=5_000)
     r.ask("node details", Op.NODE_DETAILS, ())
+    r.ask("top, still counting", Op.TOP, ())
+    r.served.advance(600)
+    r.ask("top", Op.TOP, ())
 
 
 _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {

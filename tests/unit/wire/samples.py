@@ -52,6 +52,7 @@ USUAL: dict[Op, Message] = {
     Op.BEGIN_RUN: (67, 67, "report", 1_800_000_000_000_001, 3_600_000, 20),
     Op.FINISH_RUN: (68, 68, "report", 1_800_000_000_000_001, 3_600_000, 3),
     Op.NODE_DETAILS: (64, 64, ("order:1",)),
+    Op.TOP: (66, 66, ("order:",)),
 }
 
 
@@ -213,7 +214,7 @@ def bad_link_frames() -> dict[str, bytes]:
 
 def _array(field: Field, count: int) -> Message:
     """Return an array for a field, with so many elements."""
-    if field.name == "resources":
+    if field.name in ("resources", "prefixes"):
         return ("r",) * count
     if field.name == "claims":
         return tuple((f"r{k}", 1, 1) for k in range(count))

@@ -58,6 +58,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.CONFIRM_SHARD: (61, 1, "power loss"),
     Op.REPLACE_SHARD: (60, 1, 0, "old", "new", "lost"),
     Op.NODE_DETAILS: (64, 1, ("order:1",)),
+    Op.TOP: (66, 1, ("order:",)),
 }
 BAD = [
     (Op.HELLO, 2, 0, "version_min"),

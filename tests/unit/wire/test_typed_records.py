@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec import NODEFAULT, structs
 
-from raftlock_wire import answers, checks, requests
+from raftlock_wire import answers, checks, requests, top
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.own import pack_own
@@ -69,6 +69,7 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.NamedValues, Op.SETTINGS, "OK"),
     (answers.NamedValues, Op.IDENTIFY_NODE, "OK"),
     (answers.Details, Op.NODE_DETAILS, "OK"),
+    (top.Rankings, Op.TOP, "OK"),
     (answers.MemberList, Op.MEMBERS, "OK"),
     (answers.Successor, Op.TRANSFER_LEADER, "OK"),
     (answers.MembersAndActivity, Op.MEMBERS, "OK"),
@@ -199,7 +200,7 @@ def test_lock_info_has_the_fields_of_its_table() -> None:
 def test_a_member_has_the_fields_of_its_table() -> None:
     """So have the other records within the answers to MEMBERS and NODE_DETAILS."""
     assert answers.MemberInfo.__struct_fields__ == tuple(field.name for field in DOCUMENT.member)
-    for record in (answers.Period, answers.Sample, answers.LockSummary):
+    for record in (answers.Period, answers.Sample, answers.LockSummary, top.Ranking, top.Group):
         assert f"`[{', '.join(record.__struct_fields__)}]`" in document.PATH.read_text()
     appended = answers.ShardPeriod.__struct_fields__[len(answers.Period.__struct_fields__) :]
     sentence = "appends `{}` (nil if unknown), and the `{}` and `{}` at".format(*appended)

@@ -97,6 +97,9 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (61, 61, "the power is back"),
     (63, 63, 1, 1, None, "key", "gateway", True),
     (64, 64, ("order:1",)),
+    (66, 66, ("order:",)),
+    (67, 67, "order:1", TOKEN, 3_600_000, 0),
+    (68, 68, "order:1", TOKEN, 3_600_000, 0),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(

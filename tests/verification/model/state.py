@@ -28,7 +28,7 @@ from tests.verification.model.records import (
 type Position = tuple[Any, ...]
 """A sort key for the infos of one LIST."""
 
-_WITH_CLAIMS = (ListBy.HOLDERS_BY_PREFIX, ListBy.HOLDERS_BY_OWNER, ListBy.WAITERS_BY_OWNER)
+_WITH_CLAIMS = [by for by in ListBy if by >= ListBy.HOLDERS_BY_PREFIX]
 
 
 def within_limits(claim: Claim, holders: Iterable[Acquire]) -> bool:
@@ -199,14 +199,19 @@ class State:
     def _position(self, by: int, what: Any, one: Acquire, name: str) -> Position | None:
         """Return where a LIST shows a grant or a waiter under one of its names, if it does."""
         nth = one.names.index(name)
+        whose = one.principal if ListBy(by).name.endswith("PRINCIPAL") else one.owner
         match by:
             case ListBy.PREFIX if name.startswith(what) and one is self.holder(name):
                 return (name.encode(),)
             case ListBy.HOLDERS_BY_PREFIX if one.token and name.startswith(what):
                 return (name.encode(), one.token)
-            case ListBy.OWNER | ListBy.HOLDERS_BY_OWNER if one.token and one.owner == what:
+            case ListBy.OWNER | ListBy.HOLDERS_BY_OWNER | ListBy.HOLDERS_BY_PRINCIPAL if (
+                one.token and whose == what
+            ):
                 return (0, name.encode()) if one.is_plain else (1, one.token, nth)
-            case ListBy.WAITERS_BY_OWNER if not one.token and one.owner == what:
+            case ListBy.WAITERS_BY_OWNER | ListBy.WAITERS_BY_PRINCIPAL if (
+                not one.token and whose == what
+            ):
                 return (one.session % SESSION_BUCKETS, one.session, one.slot, nth)
             case ListBy.SESSION if one.session == what and what in self.sessions and not nth:
                 if not one.token:

@@ -1,4 +1,4 @@
-"""`raftlock force-release`: an administrator ends one lock, or all locks of an owner or under a prefix."""
+"""`raftlock force-release`: an administrator ends one lock, or all locks of a client or under a prefix."""
 
 import asyncio
 import contextlib
@@ -61,6 +61,9 @@ def _not_empty(context: click.Context, param: click.Parameter, value: str | None
 @click.option("--all", "every", is_flag=True, help="Select all holders of NAME.")
 @click.option("--owner", type=Text(), callback=_not_empty, help="Select all locks of this owner.")
 @click.option(
+    "--principal", type=Text(), callback=_not_empty, help="Select all locks of this principal."
+)
+@click.option(
     "--prefix",
     type=Text(),
     callback=_not_empty,
@@ -76,7 +79,7 @@ def _not_empty(context: click.Context, param: click.Parameter, value: str | None
 @click.option(
     "--now", is_flag=True, help="Free the lock immediately instead of when its lease expires."
 )
-@shard_option("With --owner or --prefix, select only locks on this shard.")
+@shard_option("Without NAME, select only locks on this shard.")
 @json_option
 @endpoints_option
 def force_release(
@@ -84,6 +87,7 @@ def force_release(
     token: int | None,
     every: bool,
     owner: str | None,
+    principal: str | None,
     prefix: str | None,
     dry_run: bool,
     reason: str | None,
@@ -99,7 +103,7 @@ def force_release(
     stopped. With --now the lock is freed immediately, and the old holder may keep working until it finds out: that
     is safe only if it is known to be dead or its writes are fenced.
 
-    Select locks by NAME, or by --owner and --prefix; with both, a lock must match both. A lock that changes hands
+    Select locks by NAME, or by --owner, --principal and --prefix, all of which must match. A lock that changes hands
     after it was listed is left alone, and one that is acquired during the run may be missed. The first error stops
     the run, and it is safe to repeat.
 
@@ -120,13 +124,15 @@ def force_release(
       3   the lock is not held (or not by --token), or no lock matches
       69  the cluster is unreachable or has no leader
     """
-    if (name is None) == (owner is None and prefix is None):
-        raise click.UsageError("give either NAME, or --owner and/or --prefix")
+    if (name is None) == (owner is None and principal is None and prefix is None):
+        raise click.UsageError("give either NAME, or --owner, --principal and/or --prefix")
     if name is None and token is not None:
-        raise click.UsageError("--token can be used only with NAME, not with --owner or --prefix")
+        raise click.UsageError(
+            "--token can be used only with NAME, not with --owner, --principal or --prefix"
+        )
     if name is not None and shard is not None:
         raise click.UsageError(
-            "--shard can be used only with --owner or --prefix: NAME has its own"
+            "--shard can be used only with --owner, --principal or --prefix: NAME has its own"
         )
     if every and (name is None or token is not None):
         raise click.UsageError("--all can be used only with NAME, and not with --token")
@@ -136,7 +142,8 @@ def force_release(
 
     async def matching(client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
         if name is None:
-            async for page in whole_names(Filter(prefix=prefix or "", owner=owner).pages(client)):
+            wanted = Filter(prefix=prefix or "", owner=owner, principal=principal)
+            async for page in whole_names(wanted.pages(client)):
                 yield page
         elif every or token is not None:
             holders = (await client.describe(name)).holders

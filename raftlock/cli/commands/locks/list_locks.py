@@ -47,6 +47,7 @@ class Filter:
 
     prefix: str = ""
     owner: str | None = None
+    principal: str | None = None
     session: int | None = None
     waiting: bool = False
     stale: bool = False
@@ -55,10 +56,12 @@ class Filter:
     def can_be_watched(self) -> bool:
         """Whether a watch of the prefix tells when the list changes, at a fair cost.
 
-        Watches do not report waiters. For an owner alone, one would fetch the whole table.
+        Watches do not report waiters. For an owner or a principal alone, one would fetch the whole table.
         """
         has_waiters = self.waiting or self.session is not None
-        return not has_waiters and (self.owner is None or self.prefix != "")
+        return not has_waiters and (
+            (self.owner is None and self.principal is None) or self.prefix != ""
+        )
 
     async def pages(self, client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
         """Yield the matching locks, a page at a time."""
@@ -68,6 +71,8 @@ class Filter:
             by = {"session": self.session}
         elif self.owner is not None:
             by = {"owner": self.owner, "waiting": self.waiting}
+        elif self.principal is not None:
+            by = {"principal": self.principal, "waiting": self.waiting}
         async for page in client.list_pages(**by, stale=self.stale):
             yield page if "prefix" in by else [info for info in page if self._matches(info)]
 
@@ -80,6 +85,7 @@ class Filter:
         return (
             info.resource.startswith(self.prefix)
             and self.owner in (None, info.owner)
+            and self.principal in (None, info.principal)
             and not (self.waiting and info.token)
         )
 
@@ -87,6 +93,7 @@ class Filter:
 @click.command(name="list")
 @click.option("--prefix", default="", help="Only locks whose names start with this.")
 @click.option("--owner", default=None, help="Only locks of this owner.")
+@click.option("--principal", default=None, help="Only locks of this principal.")
 @click.option(
     "--session",
     type=Integer(1),
@@ -95,7 +102,7 @@ class Filter:
     help="Only this session's locks, including those it is waiting for.",
 )
 @click.option(
-    "--waiting", is_flag=True, help="List what --owner or --session waits for, not what it holds."
+    "--waiting", is_flag=True, help="List what --owner, --principal or --session waits for."
 )
 @shard_option("Only locks on this shard. On a set, --session needs it.")
 @stale_option
@@ -105,6 +112,7 @@ class Filter:
 def list_locks(
     prefix: str,
     owner: str | None,
+    principal: str | None,
     session: int | None,
     waiting: bool,
     shard: int | None,
@@ -122,7 +130,7 @@ def list_locks(
     set it covers all shards, and fails if one that it needs is down.
 
     --watch refreshes at most once a second. Joining a queue changes no lock, so the number of waiters is that of
-    the last refresh. With --waiting, --session, or --owner without --prefix, the list is read every second.
+    the last refresh. With --waiting, --session, or another filter without --prefix, the list is read every second.
 
     \b
     Examples:
@@ -138,13 +146,21 @@ def list_locks(
     try:
         arguments.utf8("--prefix", prefix)
         arguments.utf8("--owner", owner or "")
+        arguments.utf8("--principal", principal or "")
     except ValueError as error:
         raise click.UsageError(str(error)) from error
-    if waiting and owner is None and session is None:
+    if waiting and owner is None and principal is None and session is None:
         raise click.UsageError(
-            "--waiting needs --owner or --session; `raftlock get NAME` shows the queue of a name"
+            "--waiting needs --owner, --principal or --session; `raftlock get NAME` shows the queue of a name"
         )
-    wanted = Filter(prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale)
+    wanted = Filter(
+        prefix=prefix,
+        owner=owner,
+        principal=principal,
+        session=session,
+        waiting=waiting,
+        stale=stale,
+    )
     click.get_current_context().call_on_close(partial(gc.set_threshold, *gc.get_threshold()))
     gc.set_threshold(GC_THRESHOLD)
 

@@ -23,9 +23,17 @@ from raftlock_wire.watching import Cursor, cursors_in
 
 PAGE_LIMIT_DEFAULT = 100
 LISTS = {
-    "oldest": {"prefix": ListBy.PREFIX, "owner": ListBy.OWNER},
-    "holders": {"prefix": ListBy.HOLDERS_BY_PREFIX, "owner": ListBy.HOLDERS_BY_OWNER},
-    "waiters": {"owner": ListBy.WAITERS_BY_OWNER},
+    "oldest": {
+        "prefix": ListBy.PREFIX,
+        "owner": ListBy.OWNER,
+        "principal": ListBy.HOLDERS_BY_PRINCIPAL,
+    },
+    "holders": {
+        "prefix": ListBy.HOLDERS_BY_PREFIX,
+        "owner": ListBy.HOLDERS_BY_OWNER,
+        "principal": ListBy.HOLDERS_BY_PRINCIPAL,
+    },
+    "waiters": {"owner": ListBy.WAITERS_BY_OWNER, "principal": ListBy.WAITERS_BY_PRINCIPAL},
 }
 """The list for each value of `show`, by its filter."""
 FROM_THE_HOLDERS = "start"
@@ -60,13 +68,15 @@ def query_of(raw: str) -> dict[str, str]:
 
 def page(query: Mapping[str, str]) -> List:
     """Read the query of a list."""
-    only(query, ("prefix", "owner", "cursor", "limit", "stale", "show", "shard"))
-    if "prefix" in query and "owner" in query:
+    filters = LISTS["holders"]
+    only(query, (*filters, "cursor", "limit", "stale", "show", "shard"))
+    given = [name for name in filters if name in query]
+    if len(given) > 1:
         # A form or a template sends its unused parameters empty.
-        query = {name: text for name, text in query.items() if text}
-    if "prefix" in query and "owner" in query:
-        raise bad_field("owner", "filter by prefix or by owner, not both", OWNER)
-    name = "owner" if "owner" in query else "prefix"
+        given = [name for name in given if query[name]]
+    if len(given) > 1:
+        raise bad_field(given[1], f"filter by {given[0]} or by {given[1]}, not both", OWNER)
+    name = given[0] if given else "prefix"
     what = query.get(name, "")
     check_text(what, name, limits.RESOURCE_SIZE_MAX, NAME, low=0)
     shown = query.get("show") or "oldest"

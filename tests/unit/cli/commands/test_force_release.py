@@ -10,7 +10,7 @@ from click.testing import Result
 
 from raftlock.cli.commands.locks.force_release import IN_FLIGHT_MAX, whole_names
 from raftlock_wire.limits import LIST_PAGE_MAX
-from raftlock_wire.messages import Op
+from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.status import Status
 from tests.unit.cli.test_command_line import raftlock
 from tests.unit.client.fake_node import FakeNode
@@ -35,7 +35,7 @@ class Table(FakeNode):
             last = min(first + request[5], len(self.listed))
             self.read_ahead = max(self.read_ahead, last - len(self.listed) + len(self.held))
             infos = [
-                (name, 0, token, 1, "leak", 1, 0, 1, 60_000, 0, "", "", None, 0, None)
+                (name, 0, token, 1, "leak", 1, 0, 1, 60_000, 0, "svc", "", None, 0, None)
                 for name, token in self.listed[first:last]
             ]
             return (int(Status.OK), True, 0, infos, str(last) if last < len(self.listed) else "")
@@ -60,6 +60,14 @@ def table() -> Iterator[Table]:
     node = Table([f"leak:{n}" for n in range(LOCKS)])
     yield node
     node.close()
+
+
+def test_release_by_principal_spares_a_lock_that_changed_hands(table: Table) -> None:
+    table.held["leak:7"] = 10**9
+    result = table.force_release("--principal", "svc", "--now", "--reason", "r")
+
+    assert (result.exit_code, table.held) == (0, {"leak:7": 10**9})
+    assert table.seen(Op.LIST)[0][2:4] == (ListBy.HOLDERS_BY_PRINCIPAL, "svc")
 
 
 def test_every_page_is_released_and_a_newer_holder_is_spared(table: Table) -> None:

@@ -131,8 +131,8 @@ SOME = NOTHING._replace(read=("m",))
     [
         ((int(Op.LIST), 1, int(ListBy.OWNER), "me", "", 9, False), NOTHING, False),
         ((int(Op.LIST), 1, int(ListBy.OWNER), "me", "", 9, False), ALL, True),
-        ((int(Op.LIST), 1, int(ListBy.HOLDERS_BY_OWNER), "me", "", 9, False), SOME, False),
-        ((int(Op.LIST), 1, int(ListBy.WAITERS_BY_OWNER), "me", "", 9, False), SOME, False),
+        ((int(Op.LIST), 1, int(ListBy.HOLDERS_BY_OWNER), "me", "", 9, False), SOME, True),
+        ((int(Op.LIST), 1, int(ListBy.WAITERS_BY_OWNER), "me", "", 9, False), NOTHING, False),
         ((int(Op.LIST), 1, int(ListBy.WAITERS_BY_OWNER), "me", "", 9, False), ALL, True),
         ((int(Op.LIST), 1, int(ListBy.SESSION), MINE, "", 9, False), NOTHING, True),
         ((int(Op.LIST), 1, int(ListBy.SESSION), OTHERS, "", 9, False), NOTHING, False),

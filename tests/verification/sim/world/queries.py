@@ -97,6 +97,8 @@ class Questions:
         what: Any = rng.choice([f"c{whose.number}", f"c{whose.number}", "c"])
         if by in (ListBy.PREFIX, ListBy.HOLDERS_BY_PREFIX):
             what = rng.choice(["", "", "r", "s", "h", "r1", "q"])
+        elif by.name.endswith("PRINCIPAL"):
+            what = rng.choice(["", what])
         elif by is ListBy.SESSION:
             what = whose.last_session[0]
         self._first_page(Op.LIST, int(by), what)

@@ -45,6 +45,7 @@ export const Op = Object.freeze({
   CONFIRM_SHARD: 61,
   LINK: 63,
   NODE_DETAILS: 64,
+  TOP: 66,
   BEGIN_RUN: 67,
   FINISH_RUN: 68,
 });
@@ -95,6 +96,8 @@ export const ListBy = Object.freeze({
   HOLDERS_BY_PREFIX: 10,
   HOLDERS_BY_OWNER: 11,
   WAITERS_BY_OWNER: 12,
+  HOLDERS_BY_PRINCIPAL: 13,
+  WAITERS_BY_PRINCIPAL: 14,
 });
 
 /** Element 1 of an info. */
@@ -218,6 +221,7 @@ const ANSWERS = {
   [Op.FORCE_RELEASE]: { [OK]: ["now"], ...NOT_THE_HOLDER },
   [Op.NODE_STATUS]: { [OK]: ["values"] },
   [Op.NODE_DETAILS]: { [OK]: ["summaries", "sampled", "samples", "peers"] },
+  [Op.TOP]: { [OK]: ["age_ms", "rankings"] },
   [Op.MEMBERS]: { [OK]: ["cluster_id", "settled", "members"] },
   [Op.IDENTIFY_NODE]: { [OK]: ["values"], [REFUSED]: ["cause", "why"] },
   [Op.ADD_MEMBER]: { [OK]: [], [REFUSED]: ["cause", "why"] },

@@ -249,6 +249,7 @@ const TABLES = {
   ],
   [Op.NODE_STATUS]: [],
   [Op.NODE_DETAILS]: [["resources", resources]],
+  [Op.TOP]: [["prefixes", resources]],
   [Op.MEMBERS]: [],
   [Op.IDENTIFY_NODE]: [["peer_address", address]],
   [Op.ADD_MEMBER]: [
