@@ -47,7 +47,7 @@ SECTIONS = {
         "server": ("commands.nodes.server:server", "Run one node, until SIGTERM or Ctrl-C."),
         "gateway": ("commands.nodes.gateway:gateway", "Serve HTTP and etcd's API apart from the nodes."),
         "bootstrap": ("commands.nodes.server:bootstrap", "Form a cluster from new, empty nodes."),
-        "backup": ("commands.nodes.backup:backup", "Back up a running cluster to a file or to S3."),
+        "backup": ("commands.nodes.backup:backup", "Back up a running cluster to a file, S3 or stdout."),
         "recover": ("commands.nodes.recover:recover", "Rebuild a lost cluster from a backup or from one node."),
         "shorten-wait": ("commands.nodes.shorten_wait:shorten_wait", "Let a recovered cluster grant locks sooner."),
         "config": ("commands.nodes.server:config_group", "Generate or check a node's configuration."),

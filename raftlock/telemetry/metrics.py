@@ -68,7 +68,7 @@ METRICS = (
     Metric("raftlock_sweeps_total", _C, "Cleanups of ended sessions and dead waiters proposed as leader."),
     Metric("raftlock_deadlocks_total", _C, "Waits that this leader ended because they closed a cycle."),
     Metric("raftlock_hold_duration_seconds", _H, "Time from a grant or offer to its end, counted by the leader.", ("outcome",)),
-    Metric("raftlock_wait_duration_seconds", _H, "Time that acquires spent queued, likewise. Immediate grants are left out.", ("outcome",)),
+    Metric("raftlock_wait_duration_seconds", _H, "Time that queued acquires waited, likewise.", ("outcome",)),
     Metric("raftlock_log_request_duration_seconds", _H, "Time from a batch's first request to its responses; one sample per batch."),
     Metric("raftlock_quorum_round_duration_seconds", _H, "Duration of ReadIndex rounds, which confirm reads, renewals and keep-alives."),
     Metric("raftlock_batch_requests", _H, "Requests per log entry."),
