@@ -64,7 +64,8 @@ def health(visit: Visit, peers: Sequence[tuple[int, str, bool]] = ()) -> Health:
     if verdict.problem:
         notices = [Finding("bad", verdict.problem), *verdict.warnings]
         return Health("Not granting locks", "bad", nodes, notices, status)
-    if {one.tone for one in (*nodes, *verdict.warnings)} & {"warn", "bad"}:
+    tones = {node.tone for node in nodes} | {warning.tone for warning in verdict.warnings}
+    if tones & {"warn", "bad"}:
         return Health("Needs attention", "warn", nodes, verdict.warnings, status)
     return Health("Healthy", "good", nodes, verdict.warnings, status)
 
