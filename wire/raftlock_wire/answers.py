@@ -469,7 +469,7 @@ class Period(Record, kw_only=True):
 
     renewals: int
     refusals: int
-    """Acquires that were answered HELD."""
+    """Acquires that were answered HELD, refusals by a quota, and waits that timed out or deadlocked."""
     expiries: int
     p50_us: int | None
     """The median duration of logged requests. None if there were none."""
