@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 from raftlock.client.values import NodeStatus
 from raftlock_wire.answers import MemberInfo
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
+from raftlock_wire.messages import ACCESS_HIDDEN
 from raftlock_wire.shards import WHY_UNCONFIRMED
 
 type Tone = Literal["good", "plain", "warn", "bad"]
@@ -27,6 +28,10 @@ _NO_ROOM = {
 _STALE_FILES = {
     "access": "its access file: the previous keys and rules are still in force",
     "tls": "its TLS files: the previous certificates are still in use",
+}
+_NO_FINGERPRINT = {
+    "": "none (or version 0.2.0)",
+    ACCESS_HIDDEN: "one that does not give you the permission `members`",
 }
 
 
@@ -111,6 +116,54 @@ def _node_warnings(status: NodeStatus) -> Iterator[Finding]:
     for files, what in _STALE_FILES.items():
         if files in status.reload_failed.split(","):
             yield Finding("warn", f"node {status.id} could not reload {what} (its log says why)")
+
+
+class AccessCopy(NamedTuple):
+    """The access file that a node or a gateway has loaded."""
+
+    name: str
+    is_gateway: bool
+    fingerprint: str
+    """Empty for a node without an access file, or of 0.2.0."""
+    reload_failed: bool
+
+
+def access_copies(statuses: Sequence[NodeStatus]) -> list[AccessCopy]:
+    """Return what the nodes and their gateways have loaded. A separate gateway is linked to every shard."""
+    copies = []
+    for one in statuses:
+        node = f"node {one.id}" + (f" of shard {one.shard}" if one.shard_count > 1 else "")
+        copies.append(AccessCopy(node, False, one.access, "access" in one.reload_failed.split(",")))
+        copies += [
+            AccessCopy(
+                f"gateway {name}" if name else f"the gateway of {node}", True, fingerprint, failed
+            )
+            for name, fingerprint, failed in one.gateways
+        ]
+    shown = {copy.name for copy in copies if copy.fingerprint != ACCESS_HIDDEN}
+    known = (copy for copy in copies if copy.fingerprint != ACCESS_HIDDEN or copy.name not in shown)
+    return list(dict.fromkeys(known))
+
+
+def judge_access(statuses: Sequence[NodeStatus]) -> list[Finding]:
+    """Name the gateways that could not reload their access file, and whoever has another than most."""
+    copies = access_copies(statuses)
+    texts = [
+        f"{copy.name} could not reload {_STALE_FILES['access']} (its log says why)"
+        for copy in copies
+        if copy.is_gateway and copy.reload_failed
+    ]
+    names: dict[str, list[str]] = {}
+    for copy in copies:
+        names.setdefault(copy.fingerprint, []).append(copy.name)
+    if len(names) > 1:
+        *others, usual = sorted(
+            names, key=lambda one: (one not in _NO_FINGERPRINT, len(names[one]))
+        )
+        groups = [f"{_NO_FINGERPRINT.get(one, one)} on {', '.join(names[one])}" for one in others]
+        rest = f"{_NO_FINGERPRINT.get(usual, usual)} on the rest"
+        texts.append(f"the access files differ: {'; '.join([*groups, rest])}")
+    return [Finding("warn", text) for text in texts]
 
 
 def rolled_back(statuses: Sequence[NodeStatus]) -> list[int]:

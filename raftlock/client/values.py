@@ -282,6 +282,10 @@ class NodeStatus:
     """On a leader: comma-separated IDs of members that lost acknowledged log entries."""
     reload_failed: str = ""
     """Changed files that could not be reloaded: `access`, `tls` or `access,tls`."""
+    access: str = ""
+    """Its access file's fingerprint, or `hidden` without the permission `members`."""
+    gateways: tuple[tuple[str, str, bool], ...] = ()
+    """Each linked gateway's name, `access`, and whether its reload failed."""
     leader_preference: str = "neutral"
     """`prefer`, `neutral` or `avoid`."""
     draining: bool = False

@@ -131,6 +131,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.Hello:         Operation(LOCAL, P.NONE),
     r.OpenLink:      Operation(LOCAL, P.NONE),
     r.ReportRefusal: Operation(LOCAL, P.NONE),
+    r.ReportAccess:  Operation(LOCAL, P.NONE),
     r.OpenSession:   Operation(LOG, P.ANY_LOCK, sessions.open_session, "ttl_ms",
                                sheddable=True, attaches=True),
     r.Attach:        Operation(READ, P.NONE, attaches=True),

@@ -316,6 +316,7 @@ class Components:
             watches=self.watches,
             key_watches=self.key_watches,
             status=self.status.report,
+            access=lambda: self.clients.access,
             details=partial(details, self, self.sampler.samples),
             outbox=self.outbox,
             refusals=self.refusals,

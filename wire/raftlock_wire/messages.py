@@ -12,6 +12,8 @@ their ranges, and `requests` and `answers` their types.
 
 from enum import IntEnum
 
+ACCESS_HIDDEN = "hidden"
+"""In a node's status, in place of an access file's fingerprint that the client may not see."""
 TOKEN_EXPIRES_IN = "token_expires_in_ms"
 """A key among the bounds in the answer to a hello with a JWT."""
 
@@ -82,6 +84,8 @@ class Op(IntEnum):
     """A gateway has refused a caller's credential."""
     LIST_WITHIN = 71
     """What a node makes of a LIST by owner or principal, if the client may read only some prefixes."""
+    REPORT_ACCESS = 70
+    """A gateway says which access file it has loaded."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32

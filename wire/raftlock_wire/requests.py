@@ -477,6 +477,15 @@ class ReportRefusal(KeyRequest, tag=int(Op.REPORT_REFUSAL)):
     why: Annotated[str, Meta(max_length=limits.REASON_SIZE_MAX)]
 
 
+class ReportAccess(KeyRequest, tag=int(Op.REPORT_ACCESS)):
+    """Have the node's status show which access file this gateway has loaded."""
+
+    name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9_.:-]{0,128}\Z")]
+    """Empty for the node's own gateway."""
+    fingerprint: Annotated[str, Meta(pattern=r"^[0-9a-f]{1,64}\Z")]
+    reload_failed: bool
+
+
 class WriteKeys(KeyRequest, tag=int(Op.WRITE_KEYS)):
     """All its changes share one revision."""
 

@@ -176,6 +176,7 @@ async def fetch_status(
     *,
     timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - divided among the addresses
     tls: ssl.SSLContext | None = None,
+    access_key: str | None = None,
 ) -> values.NodeStatus:
     """Fetch one node's status on a new connection. Raise OSError, TimeoutError or Unavailable.
 
@@ -189,18 +190,23 @@ async def fetch_status(
         for _ in range(count - 1):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(CONNECT_TIMEOUT_S, timeout / count)):
-                    return await _status(dialer, address, tls)
-        return await _status(dialer, address, tls)
+                    return await _status(dialer, address, tls, access_key)
+        return await _status(dialer, address, tls, access_key)
 
 
-async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> values.NodeStatus:
+async def _status(
+    dialer: Dialer, address: str, tls: ssl.SSLContext | None, access_key: str | None
+) -> values.NodeStatus:
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader()
     protocol = asyncio.StreamReaderProtocol(reader)
     transport = await dialer.connect(lambda: protocol, address, tls)
     writer = asyncio.StreamWriter(cast("asyncio.Transport", transport), protocol, reader, loop)
     try:
-        for request in (ClientSession.hello("raftlock-status"), (int(Op.NODE_STATUS), 2)):
+        for request in (
+            ClientSession.hello("raftlock-status", access_key),
+            (int(Op.NODE_STATUS), 2),
+        ):
             writer.write(framed([request]))
         while True:
             size = int.from_bytes(await reader.readexactly(limits.FRAME_HEADER_SIZE), "big")

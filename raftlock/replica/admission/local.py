@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from raftlock.locks.keys.reads import KeyReads
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.access.authorization import Rights
+from raftlock.replica.access.authorization import Access, Rights
+from raftlock.replica.access.loaded import LoadedFiles
 from raftlock.replica.admission.identify import Identifications
 from raftlock.replica.admission.refusal_counts import RefusalCounts
 from raftlock.replica.apply.applier import Applier
@@ -28,6 +29,7 @@ from raftlock_wire.requests import (
     NodeDetails,
     NodeStatus,
     ReadKeys,
+    ReportAccess,
     ReportRefusal,
     Request,
     Watch,
@@ -36,7 +38,7 @@ from raftlock_wire.requests import (
 
 type StatusReport = Mapping[str, int | str | bool]
 
-_UNCOUNTED = (Hello, ReportRefusal)
+_UNCOUNTED = (Hello, ReportAccess, ReportRefusal)
 
 
 def is_local(request: Request) -> bool:
@@ -57,6 +59,7 @@ class LocalRequests:
         watches: Watches,
         key_watches: KeyWatches,
         status: Callable[[], StatusReport],
+        access: Callable[[], Access | None],
         details: Callable[[NodeDetails, Rights | None], Answer],
         outbox: Outbox,
         refusals: RefusalCounts,
@@ -69,6 +72,8 @@ class LocalRequests:
         self._watches = watches
         self._key_watches = key_watches
         self._status = status
+        self._access = access
+        self._loaded = LoadedFiles()
         self._details = details
         self._outbox = outbox
         self._refusals = refusals
@@ -84,7 +89,8 @@ class LocalRequests:
         self._key_reads.begin_turn()
 
     def closed(self, conn_id: int) -> None:
-        """Close the watches of a connection."""
+        """Close the watches of a connection, and forget its report."""
+        self._loaded.closed(conn_id)
         self._watches.connection_closed(conn_id)
         self._key_watches.connection_closed(conn_id)
 
@@ -101,9 +107,14 @@ class LocalRequests:
             elif type(request) is ReportRefusal:
                 self._refusals.refused_at_gateway(origin.sender_of(request.id), request)
                 answer = Answer(id=request.id)
+            elif type(request) is ReportAccess:
+                self._loaded.reported(origin.conn_id, request)
+                answer = Answer(id=request.id)
             elif type(request) is NodeStatus:
                 self._report = self._report or self._status()
-                answer = NamedValues(id=request.id, values=self._report)
+                rights = origin.rights_of(origin.sender_of(request.id))
+                loaded = self._loaded.status(self._access(), rights)
+                answer = NamedValues(id=request.id, values={**self._report, **loaded})
             elif type(request) is NodeDetails:
                 answer = self._details(request, origin.rights_of(origin.sender_of(request.id)))
             elif isinstance(request, (Get, Describe, List)):

@@ -26,6 +26,7 @@ from raftlock.gateways.cluster.router import Router
 from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.order import LINK, SERVING, Note, Order, Sampled, State, Supervision
 from raftlock.server.config.schema import ConfigError
+from raftlock.server.gateway.access_reports import AccessReporter
 from raftlock.server.identity.authenticator import AccessAuthenticator
 from raftlock.server.identity.tokens import ON_A_GATEWAY, ON_A_NODE
 from raftlock.server.log_throttle import NODE_LOG, LogThrottle
@@ -93,6 +94,7 @@ class Worker:
             warn=warn,
         )
         self._backend = Backend(order, supervisor, router, self._authenticator, warn)
+        self._reporter = AccessReporter(order, router, self._links)
         self._listeners: list[Listener] = []
         self._stops: dict[str, Callable[[], Awaitable[None]]] = {}
         self._all_samples = self._samples
@@ -198,8 +200,10 @@ class Worker:
         while True:
             await asyncio.sleep(RELOAD_EVERY_S)
             reload_tls()
-            if self._access is not None and self._access.read_again():
-                self._authenticator.allow(self._access.access)
+            if (file := self._access) is not None:
+                if file.read_again():
+                    self._authenticator.allow(file.access)
+                self._reporter.report(file.access.fingerprint, reload_failed=file.reload_failed)
 
     def _samples(self) -> Samples:
         certificates, links = self._certificates, self._links

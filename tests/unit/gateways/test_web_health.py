@@ -8,7 +8,7 @@ import pytest
 from raftlock.gateways.core.errors import Overloaded
 from raftlock.gateways.web.handlers import PageHandlers
 from raftlock.gateways.web.rendering import Renderer
-from raftlock.gateways.web.views import nodes
+from raftlock.gateways.web.views import nodes, shards
 from raftlock_wire.answers import Period
 from tests.e2e.web.conftest import text_of
 from tests.unit.gateways.rig import CALLER, Cluster, Gateway, simulated, terms
@@ -45,6 +45,23 @@ def judged(status, full=""):
         status=status, cluster=cluster, is_overloaded=False, is_loaded=is_loaded
     )
     return nodes.health(visit)
+
+
+def test_different_access_files_are_reported():
+    def visit(shard, **status):
+        cluster = SimpleNamespace(members=[], activity=[])
+        status = FOLLOWER | {"shard": shard, "shard_count": 2, "set_id": "s", **status}
+        seen = SimpleNamespace(status=status, cluster=cluster, shard=shard, why_cut_off="")
+        seen.is_overloaded, seen.is_loaded, seen.for_reading = False, True, lambda: seen
+        return seen
+
+    health = nodes.health(visit(0, access="aa", gateways=[["", "aa", False], ["e:1", "bb", False]]))
+    summary = shards.summary([visit(0, access="aa"), visit(1, access="bb")])
+
+    assert health.notices == [
+        ("warn", "the access files differ: bb on gateway e:1; aa on the rest")
+    ]
+    assert (health.verdict, summary.verdict) == ("Needs attention", "Access files differ")
 
 
 def test_a_follower_says_that_its_leader_is_out_of_space():

@@ -106,6 +106,7 @@ REQUESTS = {
     r.Hello: once(1, 1, None, None, "again"),
     r.OpenLink: once(1, 1, None, None, "again", False),
     r.ReportRefusal: once("unauthenticated", "the API key is unknown"),
+    r.ReportAccess: once("edge:7420", "0123456789ab", False),
     r.OpenSession: once(b"n" * 16, 300_000),
     r.Attach: lambda node: [(node.owner, node.table.session(node.owner).nonce)],
     r.KeepAlive: lambda node: [(node.owner,)],

@@ -66,6 +66,7 @@ KEY_REQUESTS: tuple[r.Request, ...] = (
     r.CancelKeyWatch(13, 1),
     r.AckKeyEvents(14),
     r.ReportRefusal(15, "access_key", "the API key is not in the access file"),
+    r.ReportAccess(16, "edge:7420", "0123456789ab", reload_failed=False),
 )
 check(
     set(map(type, KEY_REQUESTS))

@@ -11,6 +11,7 @@ from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT
 from raftlock.cli.output import EXIT_UNAVAILABLE, aligned, emit, fail, printable
 from raftlock.cli.params import json_option
+from raftlock.cli.shards import access
 from raftlock.cli.shards.health import notes_on_others, why_absent
 from raftlock.cli.shards.option import chosen, shard_option
 from raftlock.cli.shards.survey import TIMEOUT_S, Answers, Survey, statuses_in, survey
@@ -49,13 +50,16 @@ def status(shard: int | None, as_json: bool, endpoints: str, timeout: float) -> 
     asked = parse_endpoints(endpoints)
     surveying = survey(asked, timeout, lambda count: chosen(shard, count))
     found = run(surveying, asking(min(timeout, TIMEOUT_S)))
+    run(access.add_fingerprints(found, min(timeout, TIMEOUT_S)))
     numbers = chosen(shard, len(found.shards))
     report = _of_set(found, numbers) if found.is_sharded else _of_cluster(found.shards[0].answers)
     statuses = [one for number in numbers for one in found.shards[number].statuses.values()]
+    report.values["warnings"] += [printable(one.text) for one in health.judge_access(statuses)]
+    access_lines, access_values = access.summary(statuses)
     alerts = (click.style(f"warning: {w}", fg="yellow") for w in report.values["warnings"])
     lines = [*_table(report.rows, sharded=found.is_sharded), *report.notes]
-    text = "\n".join([*lines, *_audit_reach(statuses), *alerts])
-    values = {**report.values, "nodes": [row.values for row in report.rows]}
+    text = "\n".join([*lines, *_audit_reach(statuses), *access_lines, *alerts])
+    values = {**report.values, **access_values, "nodes": [row.values for row in report.rows]}
     if not report.problem:
         emit(as_json, {"status": "OK", **values}, text)
         return

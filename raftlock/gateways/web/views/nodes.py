@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from msgspec import convert
 
-from raftlock.client.health import Finding, Tone, judge, judge_member, rolled_back
+from raftlock.client.health import Finding, Tone, judge, judge_access, judge_member, rolled_back
 from raftlock.client.values import NodeStatus
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.answers import MemberInfo
@@ -61,6 +61,7 @@ def health(visit: Visit, peers: Sequence[tuple[int, str, bool]] = ()) -> Health:
         voters_up=sum(node.role != "Learner" and node.tone != "bad" for node in nodes),
         leader_full=cluster.activity[-1].full if cluster.activity else "",
     )
+    verdict.warnings.extend(judge_access([asked]))
     if verdict.problem:
         notices = [Finding("bad", verdict.problem), *verdict.warnings]
         return Health("Not granting locks", "bad", nodes, notices, status)

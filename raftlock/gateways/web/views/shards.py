@@ -3,7 +3,10 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftlock.client.health import Tone
+from msgspec import convert
+
+from raftlock.client.health import Tone, access_copies
+from raftlock.client.values import NodeStatus
 from raftlock.gateways.web.views.nodes import Health, health
 from raftlock.gateways.web.visit import Visit
 from raftlock_wire.limits import ACTIVITY_PERIOD_S
@@ -40,6 +43,9 @@ def summary(visits: Sequence[Visit]) -> Summary:
     shards = [_row(visit) for visit in visits]
     if down := sum(shard.health.tone == "bad" for shard in shards):
         return Summary(f"{down} of {len(shards)} unavailable", "bad", shards)
+    copies = access_copies([convert(one.status, NodeStatus) for one in visits if one.status])
+    if len({copy.fingerprint for copy in copies}) > 1:
+        return Summary("Access files differ", "warn", shards)
     if any(shard.health.tone != "good" for shard in shards):
         return Summary("Needs attention", "warn", shards)
     return Summary("Healthy", "good", shards)

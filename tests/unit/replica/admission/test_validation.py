@@ -272,6 +272,10 @@ def is_valid_key_request(request: Message) -> bool:
     match request:
         case (Op.REPORT_REFUSAL, _, str(reason), str(why)):
             return bool(re.fullmatch("[a-z_]{1,32}", reason)) and len(why) <= limits.REASON_SIZE_MAX
+        case (Op.REPORT_ACCESS, _, str(name), str(fingerprint), bool()):
+            return bool(
+                re.fullmatch(r"[\w.:-]{0,128} [0-9a-f]{1,64}", f"{name} {fingerprint}", re.ASCII)
+            )
         case (code, _, int()):
             return [field.type for field in fields(TYPES[code])][1:] in ([Number], [Int64])
     return request[0] in (Op.LIST_LEASES, Op.ACK_KEY_EVENTS) and len(request) == 2

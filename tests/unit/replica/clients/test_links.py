@@ -247,6 +247,21 @@ def test_refusals_are_audited_under_their_senders(link):
     )
 
 
+def test_status_shows_fingerprints_only_with_the_right_members(link):
+    def status(sender):
+        ((_, _, values),) = link.ask((sender, Op.NODE_STATUS))
+        return values["access"], list(map(tuple, values["gateways"]))
+
+    other = Link(link.nodes, link.replica.config.node_id, KEYS["ops"])
+    other.ask((None, Op.REPORT_ACCESS, "edge:7420", "abc", True))
+    own = link.replica.clients.access.fingerprint
+    assert status(ANN) == (own, [("edge:7420", "abc", True)])
+    assert status(BOB) == status(Sender("", "h:1")) == ("hidden", [("edge:7420", "hidden", True)])
+
+    link.replica.client_closed(max(link.replica.clients.local))
+    assert status(ANN) == (own, [])
+
+
 def test_every_refusal_has_a_reason_that_the_metrics_know(guarded):
     """The server counts these notices in a table of fixed keys."""
     Link(guarded.nodes, guarded.leader)
