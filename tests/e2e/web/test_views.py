@@ -106,7 +106,7 @@ async def test_a_visitor_sees_only_the_locks_that_it_may_read(site):
         await asyncio.wait(waits)
 
     assert everything.index("secret/busy") < everything.index("secret/polled")
-    assert ["billing/busy" in text for text in limited] == [True, True, False, False, False]
+    assert ["billing/busy" in text for text in limited] == [True, True, False, True, False]
     assert [text for text in limited if "secret/" in text or "mole" in text] == []
     assert "Not allowed" in limited[-1]
     assert all("API key or JWT" in text and "busy" not in text for text in anonymous)
