@@ -97,7 +97,7 @@ async def read(client: AsyncClient, by: str | None, prefix: str, timeout_s: floa
         except (Unavailable, OutcomeUnknown, Overloaded) as error:
             if len(shards) == 1:
                 raise
-            return str(error)
+            return str(error).removeprefix(f"shard {shard}: ")
 
     report = await collect(shards, ask, by, timeout_s)
     if len(report.missing) == len(shards):

@@ -69,7 +69,10 @@ class TopQueries:
         self._task = scheduler.task(self._run, Stage.BACKGROUND)
 
     def answer(self, request: Top, principal: str, now_us: int) -> Rankings:
-        """Return a recent result, or else an empty answer, having started a census if there is room."""
+        """Return a recent result, or else an empty answer, having started a census if there is room.
+
+        `now_us` is the time of the scheduler, not of the lease clock.
+        """
         prefixes = request.prefixes
         result = self._results.get(prefixes)
         if result is not None and now_us < result.expires_us:

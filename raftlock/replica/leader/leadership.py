@@ -329,7 +329,7 @@ class Leadership:
                 return read_answer(table, request, age_ms=0, leases=self.leases, now_us=now_us)
             case Top():
                 self.pages -= page_rows(request)
-                return self.answer_top(request, principal, now_us)
+                return self.answer_top(request, principal, self._clock.read_us or 0)
             case ReadKeys():
                 return self._key_reads.keys(table, request)
             case ReadLease():

@@ -108,6 +108,10 @@ def test_small_table_is_exact_and_a_reader_sees_only_its_prefix(tmp_path, throug
     written(tmp_path, RULES + quota)
     scene.guarded.allow()
     nodes, limits = scene.nodes, (50 if quota else None, None, None, None)
+    # After stalls, the lease clock is no longer the machine's.
+    for _ in range(7):
+        nodes.step(100_000)
+        nodes.run(50)
     session = nodes.open(scene.billing)
     nodes.ask(scene.billing, (ACQUIRE, 3, session, 0, 1, "billing/1", "b", 60_000, 60_000, None))
     both = (("secret", 1, 1), ("billing/1", 1, 1))
