@@ -22,7 +22,7 @@ from raftlock.gateways.net.hosts import HostCheck
 from raftlock.gateways.net.http1 import Request, Response, header_lines
 from raftlock.gateways.web import safety
 from raftlock.gateways.web.rendering import STATIC_TYPES, Renderer
-from raftlock.gateways.web.views import charts, nodes, search, shards
+from raftlock.gateways.web.views import charts, nodes, search, shards, top
 from raftlock.gateways.web.views.audit_budget import AuditBudget
 from raftlock.gateways.web.views.contention import Contention
 from raftlock.gateways.web.views.history import Histories
@@ -60,8 +60,8 @@ class PageHandlers:
         """GET /: the same for everybody, with nothing about the cluster."""
         renderer = await self._renderer()
         query = dict(parse_qsl(request.query, keep_blank_values=True))
-        on_locks = "lock" in query or query.get("view") == "locks"
-        return _html(renderer.render("frame", on_locks=on_locks, served_by=self._served_by))
+        current = "locks" if "lock" in query else query.get("view")
+        return _html(renderer.render("frame", current=current, served_by=self._served_by))
 
     async def static(self, name: str, request: Request) -> Response:
         """GET /web/NAME."""
@@ -122,6 +122,8 @@ class PageHandlers:
             return "lock", {"lock": await lock.describe(visit, query, self._histories)}
         visits = [visit if n == visit.shard else visit.on(n) for n in range(self._router.count)]
         await together([one.confirm() for one in visits])
+        if query.get("view") == "top":
+            return "top", await top.rank(visits, query)
         tables = [one.for_reading() for one in visits]
         if query.get("view") == "locks":
             if not (visit.is_sharded or visit.is_loaded):

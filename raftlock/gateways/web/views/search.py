@@ -26,6 +26,7 @@ FILTERS = {
     "name": ("prefix", "oldest"),
     "holder": ("owner", "holders"),
     "waiter": ("owner", "waiters"),
+    "principal": ("principal", "holders"),
 }
 """The API's parameter and its value of `show`, for each kind of search."""
 _PASTED = string.whitespace + "\N{NO-BREAK SPACE}\N{ZERO WIDTH SPACE}\N{IDEOGRAPHIC SPACE}\ufeff"
