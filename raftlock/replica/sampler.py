@@ -102,12 +102,8 @@ class Sampler:
 
     def _is_current(self, now_us: int) -> bool:
         """Return False while the node catches up, and so applies the grants of many periods in one."""
-        applier, raft = self._replica.applier, self._replica.raft
-        # Until it has committed an entry of its own term, a leader announces too low a commit index.
-        # After a restart of all nodes, most of the log may be beyond it.
-        is_in_term = raft.state.log.term_at(applier.applied_index) == raft.term
-        is_fresh = applier.fresh_us > max(0, now_us - PERIOD_US / 5)
-        return self._replica.leadership.serving or (is_in_term and is_fresh)
+        is_fresh = self._replica.applier.fresh_us > max(0, now_us - PERIOD_US / 5)
+        return self._replica.leadership.serving or is_fresh
 
 
 def _refusals(counters: Counters, answered: Mapping[tuple[str, ...], float]) -> int:

@@ -86,8 +86,8 @@ class Applier:
     ) -> None:
         self.table = table
         self.applied_index = applied_index
-        self._heard = (Index(0), 0)
-        """What the leader had committed, and when this node heard of it."""
+        self._heard = (Index(0), 0, 0)
+        """What the leader had committed, its term, and when this node heard of it."""
         self._fresh_us = 0
         self._passed_us = 0
         """When the leader had last committed what was not durable here."""
@@ -126,19 +126,24 @@ class Applier:
         """Record the leader's commit index, and this node's durable index at that time."""
         if commit_index > durable_index:
             self._passed_us = now_us
-        index, heard_us = self._heard
+        heard_us = self._heard[2]
         if now_us != heard_us:
             # Keep the earlier index until it is applied: under load there is always a newer one.
-            if self.applied_index < index:
+            if not self._has_applied_heard():
                 return
             self._fresh_us = heard_us
-        self._heard = (commit_index, now_us)
+        self._heard = (commit_index, self._raft.term, now_us)
+
+    def _has_applied_heard(self) -> bool:
+        # Until it has committed an entry of its own term, a leader announces too low a commit index.
+        # After a restart of all nodes, most of the log may be beyond it.
+        (index, term, _), applied = self._heard, self.applied_index
+        return applied >= index and (self._raft.state.log.term_at(applied) or 0) >= term
 
     @property
     def fresh_us(self) -> int:
         """Return when the table last held everything that the leader was known to have committed."""
-        index, heard_us = self._heard
-        return heard_us if self.applied_index >= index else self._fresh_us
+        return self._heard[2] if self._has_applied_heard() else self._fresh_us
 
     def installed(self, table: LockTable, index: Index) -> None:
         """Continue from the table of a snapshot that the leader sent."""
