@@ -143,12 +143,12 @@ groups:
           description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."
       - alert: RaftlockPrincipalNearQuota
         # The last two minutes bridge a failover, which would otherwise restart the five.
-        expr: max by (shard, principal, quota) (last_over_time(raftlock_quota_usage_ratio{job="raftlock"}[2m])) >= 0.8
+        expr: max by (shard, quota) (last_over_time(raftlock_quota_usage_ratio{job="raftlock"}[2m])) >= 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}{{ $labels.principal }} is at {{ $value | humanizePercentage }} of its quota of {{ $labels.quota }}."
-          description: "At the quota, its requests for more are refused. Look for a leak with raftlock top, or raise the quota in the access file."
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}A principal is at {{ $value | humanizePercentage }} of its quota of {{ $labels.quota }}."
+          description: "At the quota, its requests for more are refused. raftlock top names it: look for a leak, or raise the quota in the access file."
       - alert: RaftlockKeySpaceNearlyFull
         expr: max by (shard) (raftlock_key_space_size_bytes{job="raftlock"} / raftlock_key_space_size_max_bytes{job="raftlock"}) > 0.8
         for: 5m

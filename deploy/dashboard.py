@@ -115,7 +115,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
                 (rate("raftlock_hold_duration_seconds_count", "outcome"), "hold: {{outcome}}"),
                 (rate("raftlock_wait_duration_seconds_count", "outcome"), "wait: {{outcome}}"),
             )),
-            Panel("Principals near a quota", "percentunit", "From 80%, and at most ten for each quota. See raftlock top.", ((f"max by (principal, quota) ({now('raftlock_quota_usage_ratio')})", "{{principal}} {{quota}}"),)),
+            Panel("Highest use of a quota", "percentunit", "From 80%. raftlock top names the principal.", ((f"max by (quota) ({now('raftlock_quota_usage_ratio')})", "{{quota}}"),)),
             Panel("Expiries", "ops", "Proposed by the leader.", ((rate("raftlock_expiries_total", "kind"), "{{kind}}"),)),
             Panel("Expiry lag", "s", "How far the oldest pending expiry is past its deadline.", ((now("raftlock_deadline_overdue_seconds"), "{{instance}}"),)),
             Panel("Events pushed", "ops", "", ((rate("raftlock_events_total", "event"), "{{event}}"),)),

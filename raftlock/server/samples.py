@@ -179,10 +179,11 @@ def _table(found: Found, replica: Replica) -> None:
         found["raftlock_shard_info"] = {(str(place.shard), str(place.count), place.set_id): 1}
         found["raftlock_shard_joined"] = {_ONE: int(place.serves and not replica.is_unconfirmed)}
     if replica.serving:
+        # Metrics need no credential, so they do not name the principal.
         found["raftlock_quota_usage_ratio"] = {
-            (principal or "(anonymous)", quota): ratio
+            (quota,): nearest[0][0]
             for quota, nearest in replica.quotas.near.by_quota.items()
-            for ratio, principal in nearest
+            if nearest
         }
     found["raftlock_table_size_bytes"] = {_ONE: table.size}
     found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}

@@ -55,7 +55,7 @@ METRICS = (
     Metric("raftlock_logged_leases", _G, "Leases whose renewals are written to the log."),
     Metric("raftlock_table_size_bytes", _G, "Accounted size of the lock table, to which the limit applies."),
     Metric("raftlock_table_size_max_bytes", _G, "Size limit of the lock table; 0 if unlimited."),
-    Metric("raftlock_quota_usage_ratio", _G, "Leader only: the ten principals nearest their quota of locks, waiters or sessions, from 0.8.", ("principal", "quota")),
+    Metric("raftlock_quota_usage_ratio", _G, "Leader only: the largest share of its quota of locks, waiters or sessions that a principal uses, from 0.8.", ("quota",)),
     Metric("raftlock_shard_info", _G, "Always 1. Only the nodes of a set of shards have it.", ("shard", "count", "set_id")),
     Metric("raftlock_shard_joined", _G, "1 if this node's shard has joined its set and is confirmed. Otherwise it grants nothing."),
     Metric("raftlock_recovery_wait_seconds", _G, "Time until acquires are accepted again after `raftlock recover`."),

@@ -72,9 +72,9 @@ async def test_both_python_clients_name_the_quota(served):
         client.acquire("p/2", ttl=20).release()
 
 
-def test_the_leader_names_a_principal_near_its_quota(served):
+def test_the_leader_reports_a_principal_near_its_quota_without_naming_it(served):
     def shown():
-        line = 'raftlock_quota_usage_ratio{principal="near",quota="locks"} 1.0'
+        line = 'raftlock_quota_usage_ratio{quota="locks"} 1.0'
         return sum(line in served.native.get(i, "/metrics")[1] for i in served.ids)
 
     with Client(served.native.endpoints, access_key="near") as client, client.lock("n/1"):

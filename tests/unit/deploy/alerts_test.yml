@@ -25,21 +25,21 @@ tests:
   - name: a principal stays near its quota through a failover and then releases, another only peaks
     interval: 30s
     input_series:
-      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="a", shard="1", principal="billing", quota="locks"}'
+      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="a", shard="1", quota="locks"}'
         values: "0.85x5 stale"
-      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="b", shard="1", principal="billing", quota="locks"}'
+      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="b", shard="1", quota="locks"}'
         values: "_x7 0.9x5 stale"
-      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="a", shard="1", principal="mail", quota="waiters"}'
+      - series: 'raftlock_quota_usage_ratio{job="raftlock", instance="a", shard="1", quota="waiters"}'
         values: "1 1 stale"
     alert_rule_test:
       - {eval_time: 4m, alertname: RaftlockPrincipalNearQuota}
       - eval_time: 5m30s
         alertname: RaftlockPrincipalNearQuota
         exp_alerts:
-          - exp_labels: {severity: warning, shard: "1", principal: billing, quota: locks}
+          - exp_labels: {severity: warning, shard: "1", quota: locks}
             exp_annotations:
-              summary: "Shard 1: billing is at 90% of its quota of locks."
-              description: "At the quota, its requests for more are refused. Look for a leak with raftlock top, or raise the quota in the access file."
+              summary: "Shard 1: A principal is at 90% of its quota of locks."
+              description: "At the quota, its requests for more are refused. raftlock top names it: look for a leak, or raise the quota in the access file."
       - {eval_time: 9m, alertname: RaftlockPrincipalNearQuota}
 
   - name: all nodes are dead, so that none says that it does not serve
