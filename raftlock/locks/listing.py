@@ -45,7 +45,7 @@ type Rows = Iterator[tuple[str, Found | None]]
 class _Whose(NamedTuple):
     """What a list by owner or principal selects."""
 
-    index: int
+    by: int
     """The kind of index that has them."""
     name: str
     within: tuple[str, ...]
@@ -53,7 +53,7 @@ class _Whose(NamedTuple):
     @property
     def name_of(self) -> Callable[[Grant | Waiter], str]:
         """Return the function that reads the field which `name` is compared with."""
-        return attrgetter("owner" if self.index == ListBy.OWNER else "principal")
+        return attrgetter("owner" if self.by == ListBy.OWNER else "principal")
 
     def claims(self, of: Grant | Waiter) -> Iterator[tuple[int, str]]:
         """Yield the position and the name of each claim that may be shown."""
@@ -108,8 +108,8 @@ def list_page(
     elif by == ListBy.HOLDERS_BY_PREFIX:
         rows = _all_holders(state, what, cursor)
     else:
-        index, rows_of = _BY_CLIENT[by]
-        rows = rows_of(state, _Whose(index, what, within), cursor)
+        kind, rows_of = _BY_CLIENT[by]
+        rows = rows_of(state, _Whose(kind, what, within), cursor)
     found, cursor = _cut(state, rows, limit, PAGE_STEPS_MAX)
     shown = _claim_info if by >= ListBy.HOLDERS_BY_PREFIX else _info
     return [shown(state, *one) for one in found], cursor

@@ -8,6 +8,7 @@ from collections.abc import Callable, Generator
 
 from msgspec.structs import replace
 
+from raftlock.locks.operations import kinds_where
 from raftlock.replica.access.quotas import UNLIMITED, Quotas
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.clients.connection import ClientConnection
@@ -29,6 +30,9 @@ SHARED_US = 150_000
 """How long a result is given to others once it was fetched."""
 SHARED_US_PER_SLICE = 40_000
 """An expensive result is shared for longer, so that open web pages cost about a tenth of a core."""
+
+_OBSERVED = kinds_where(lambda op: op.sheddable or op.rated) - {Top}
+"""Like a quota, the rate leaves out the requests that keep or free a lock."""
 
 type Prefixes = tuple[str, ...]
 
@@ -107,7 +111,7 @@ class TopQueries:
             if job.is_observing:
                 frame.extra_work += len(frame.requests)
                 for request in frame.requests:
-                    if type(request) is not Top:
+                    if type(request) in _OBSERVED:
                         job.census.count_request(origin.sender_of(request.id).principal, request)
         return []
 

@@ -10,10 +10,10 @@ import heapq
 import math
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import batched, islice
 from operator import itemgetter
-from typing import Any
+from typing import Any, Protocol
 
 from raftlock.locks import LockTable
 from raftlock.locks.model import Grant, Waiter
@@ -38,6 +38,11 @@ PRINCIPAL, OWNER, PREFIX = range(3)
 
 type Steps = Iterator[int]
 """Work that can be paused. It yields how many records it has read since the last pause."""
+
+
+class _Counted[T](Protocol):
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[T]: ...
 
 
 class Tally:
@@ -185,7 +190,7 @@ class Census:
         prefixes = self._prefixes or ""
         return next(one.resource for one in waiter.claims if one.resource.startswith(prefixes))
 
-    def _thinned[T](self, records: Collection[T] | Any, tally: Tally) -> tuple[list[T], int]:
+    def _thinned[T](self, records: _Counted[T], tally: Tally) -> tuple[list[T], int]:
         """Return the holders or waiters of a name that are read, and how many each stands for."""
         step = math.ceil(len(records) / OF_ONE_NAME_MAX)
         if step <= 1:

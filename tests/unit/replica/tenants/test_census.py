@@ -130,6 +130,7 @@ def test_small_table_is_exact_and_a_reader_sees_only_its_prefix(tmp_path, throug
     )
     nodes.ask(scene.ops, claims)
     gets = [(int(Op.GET), 5, name, False) for name in ("secret", "secret", "billing/1")]
+    gets.append((int(Op.RELEASE), 6, "billing/1", 1))
 
     assert top(scene, scene.ops, gets) == [
         {"ops": (4, 1, 2, 6, limits), "billing": (1, 1, 1, 0, limits)},
