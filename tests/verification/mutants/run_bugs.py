@@ -10,13 +10,11 @@ BUGS = (
         name="a success that does not end its period",
         breaks="every host runs the job (P8)",
         edits=(Edit(f"{_COMMAND}:_due", "asked_us <= last.start_us", "asked_us < last.start_us"),),
-        directed=f"{_TABLE}a_period_is_done_after_its_first_success",
     ),
     Mutant(
         name="a failure that ends its period",
         breaks="one failure skips the job on every host (P8)",
         edits=(Edit(f"{_COMMAND}:finish_run", "request.exit_code == 0", "True"),),
-        directed=f"{_TABLE}a_period_is_done_after_its_first_success",
     ),
     Mutant(
         name="a run that is forgotten while its lock is in use",

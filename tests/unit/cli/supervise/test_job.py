@@ -369,7 +369,7 @@ def test_without_process_groups_the_command_is_ended_alone(
     monkeypatch.delattr(os, "killpg")
     monkeypatch.setattr(job, "PASSED_ON", ())
     lock = SimpleNamespace(token=1, resource="job", held=True, remaining=remaining)
-    outcome = asyncio.run(run_job(["sh", "-c", script], cast("Lock", lock), 1.0, Standby()))
+    outcome = asyncio.run(run_job(["sh", "-c", script], cast("Lock", lock), 1.0, Standby(), {}))
 
     assert (outcome.code, outcome.lost) == (code, lost)
 
