@@ -21,6 +21,8 @@ BY = ("principal", "owner", "prefix")
 FIGURES = ("locks", "waiters", "sessions", "requests_per_second")
 ROWS_IN_SUMMARY, ROWS_MAX = 10, 50
 POLL_S = 0.05
+OLD_MS = 2_000
+"""A node reuses the result of a large table for some seconds."""
 TOO_OLD = "a node's release is too old for top"
 STILL_COUNTING = "it is still counting"
 
@@ -71,12 +73,14 @@ class Report(NamedTuple):
 
     @property
     def note(self) -> str:
-        """Explain the estimates, if there are any."""
+        """Explain the estimates, and say if the figures are not fresh."""
         rows = [row for table in self.tables.values() for row in table]
         is_marked = any(figure.is_estimate for row in rows for figure in row.figures.values())
         note = "~ marks an estimate." if is_marked else ""
         if floor := max(self.floors.values()):
             note += f" The sample may miss rows with fewer than about {floor:,} locks."
+        if self.age_ms >= OLD_MS:
+            note += f" The count began {self.age_ms // 1_000} s ago."
         return note.strip()
 
 

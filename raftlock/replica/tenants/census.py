@@ -107,7 +107,7 @@ class Census:
             yield from self.rank(tally)
         if self._usage is not None:
             for counts in self._exact(self._usage):
-                yield from self._rank(PRINCIPAL, counts.shards, 1)
+                yield from self._rank(PRINCIPAL, counts.shards, least=1, per_step=16)
 
     def count_request(self, principal: str, request: Request) -> None:
         """Count a request. Only an acquire has an owner, and one of several names counts for its first."""
@@ -212,9 +212,11 @@ class Census:
         """Choose the largest groups of a finished tally."""
         for by, counts in enumerate(tally.counts):
             parts = map(dict, batched(counts.items(), BATCH, strict=False))
-            yield from self._rank(by, parts, HITS_MIN if tally.is_sampled else 1)
+            yield from self._rank(by, parts, least=HITS_MIN if tally.is_sampled else 1, per_step=4)
 
-    def _rank(self, by: int, parts: Iterable[Mapping[str, int]], least: int) -> Steps:
+    def _rank(
+        self, by: int, parts: Iterable[Mapping[str, int]], *, least: int, per_step: int
+    ) -> Steps:
         largest: list[tuple[int, str]] = []
         seen = 0
         for part in parts:
@@ -224,7 +226,7 @@ class Census:
                 largest = heapq.nlargest(RANKED_MAX, largest)
                 if len(largest) == RANKED_MAX:
                     least = largest[-1][0] + 1
-            yield 1 + len(part) // 4
+            yield 1 + len(part) // per_step
         self._ranked[by].update(name for _, name in largest)
         self._is_complete[by] &= seen == len(largest)
 

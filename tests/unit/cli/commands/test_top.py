@@ -36,7 +36,7 @@ class Node(FakeNode):
             return (int(Status.BAD_REQUEST), False, "code", "66 is not a known request")
         counted = shard(group("", 3), group("svc\x1b", 2_000, limit=2_500), sampled=True)
         is_first = len(self.seen(Op.TOP)) <= 1
-        return (int(Status.OK), True, 0, [] if is_first else to_builtins(counted.rankings))
+        return (int(Status.OK), True, 7_100, [] if is_first else to_builtins(counted.rankings))
 
     def top(self, *flags):
         return raftlock("top", "--endpoints", self.endpoint, "--timeout", "1m", *flags)
@@ -55,7 +55,8 @@ def test_it_waits_for_the_count_and_marks_estimates(node):
         "svc\\x1b      ~2,000        0         1           0  ~80% of 2,500 locks",
         "(anonymous)      ~3        0         1           0",
         "",
-        "~ marks an estimate. The sample may miss rows with fewer than about 400 locks.",
+        "~ marks an estimate. The sample may miss rows with fewer than about 400 locks."
+        " The count began 7 s ago.",
     ]
     first = json.loads(node.top("--json").stdout)["owner"][0]
     assert (first["locks"], first["estimated"]) == (2_000, ["locks"])
