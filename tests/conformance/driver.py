@@ -1,0 +1,47 @@
+"""A driver is a small program that works one client library by JSON lines. This module runs one.
+
+A driver first prints `{"protocol": "native"}` or `{"protocol": "http"}`. It then reads a command from each line of its
+input, and exits when that ends. It runs all commands concurrently, and answers each with one line:
+
+    > {"id": 1, "op": "connect", "endpoints": ["127.0.0.1:7401"], "owner": "ann", "timeout_ms": 5000}
+    < {"id": 1}
+    > {"id": 2, "op": "acquire", "client": 1, "claims": [{"name": "a"}], "ttl_ms": 10000, "wait_ms": 0}
+    < {"id": 2, "token": 1795611757318539}
+    > {"id": 3, "op": "acquire", "client": 1, "claims": [{"name": "a"}], "ttl_ms": 10000, "wait_ms": 0}
+    < {"id": 3, "error": "refused", "message": "held by 'ann'"}
+    < {"id": 2, "event": "lost"}
+
+A client, a lock or a call is named by the `id` of the command that made it.
+
+    op        fields                           answer
+    connect   endpoints, owner, timeout_ms     Endpoints are HOST:PORT, without TLS. The timeout is how long the client
+                                               retries a request, in addition to its wait.
+    close     client
+    acquire   client, claims, ttl_ms, wait_ms  token. A claim has a name, and may have shared, or limit and weight.
+    try       client, claims, ttl_ms           token, null if someone else holds the lock
+    campaign  client, name, value, ttl_ms      token, once elected. The result is a lock.
+    cancel    call                             Abandons an acquire, campaign, watch or observe, the language's usual way.
+                                               An acquire or campaign still gives its own answer.
+    held      lock                             held: what the library tells its caller at this moment
+    release   lock
+    proclaim  lock, value
+    check     client, name, token              held: what the cluster says
+    leader    client, name                     value and token, both null if nobody leads
+    watch     client, prefix                   No answer unless it fails. Each change is an event: its kind ("reset",
+                                               "holder", "synced", "granted", "ended"), with its name and token if any.
+    observe   client, name                     No answer unless it fails. Events "leader", with value and token as above.
+
+When the library signals that a lock is lost (by a callback, a cancelled context, an interrupt), the driver prints the
+event "lost" with the lock's id, and keeps the lock until `release`. After a `release` or `close`, that event is ignored.
+
+A command that fails is answered with a `message` and one of these as `error`:
+
+    refused      The lock is taken, or the wait timed out.
+    cancelled    The call was abandoned by `cancel`.
+    lost         The lock is no longer held.
+    unknown      The request may have taken effect.
+    unavailable  No node took the request.
+    other        Anything else.
+
+Fields that are not listed here are ignored, and a field that is null may be left out.
+"""
