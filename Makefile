@@ -12,7 +12,7 @@ SHIP_STAMP := $(VENV)/.set-up-to-ship
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd toolchains conformance go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -52,10 +52,11 @@ cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loop
 
 # The tests of etcd's clients have targets of their own, which install those clients.
 CLIENTS := tests/etcd/clients
-# So do the tests of the built packages.
+# So do the tests of the built packages, and the conformance suite.
 PACKAGES := tests/packages
+CONFORMANCE := tests/conformance
 # More workers than cores, because many tests wait for real processes.
-PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES) $(PYTEST_FLAGS)
+PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS) --ignore $(PACKAGES) --ignore $(CONFORMANCE) $(PYTEST_FLAGS)
 
 # Fewer workers, because few of these tests wait and each worker collects them all. Whole files, so that fixtures are set up once,
 # and in their order, so that the end-to-end tests do not come last.
@@ -114,9 +115,23 @@ $(BIN)/etcd: bench/peers/get-etcd | $(RUN_STAMP)
 
 etcd: $(STAMP) $(BIN)/etcd ## Put Debian's etcd 3.5 into .venv, for `bench compare` and the tests (needs apt)
 
+JDK := $(VENV)/jdk
+
+$(BIN)/go: | $(RUN_STAMP)
+	@tests/get-toolchain $(VENV) go
+
+$(JDK)/.set-up: | $(RUN_STAMP)
+	@tests/get-toolchain $(VENV) jdk
+
+toolchains: $(BIN)/go $(JDK)/.set-up ## Put the current Go and JDK into .venv (needs micromamba; 0.8 GB)
+
+conformance: $(STAMP) $(BIN)/go ## Run the same scenarios with the clients for Python, JavaScript, Go and Java
+	@$(BIN)/pytest --quiet $(CONFORMANCE) $(PYTEST_FLAGS)
+
+# A `go` command that finds etcd's client.
 GO := $(VENV)/go/go
 
-$(GO): | $(RUN_STAMP)
+$(GO): | $(BIN)/go
 	@$(CLIENTS)/get-go $(@D)
 
 go: $(GO) ## Put Go and etcd's Go client into .venv/go (needs apt and micromamba; 1.2 GB)
