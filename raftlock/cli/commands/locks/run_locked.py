@@ -131,7 +131,7 @@ def lock(
     \b
     Exit codes, besides those of COMMAND:
       69   the cluster is unreachable, has no leader or cannot grant locks
-      70   the lock was lost while COMMAND was running, or before its success was recorded
+      70   the lock was lost before COMMAND ended or its success was recorded
       75   the lock is held by someone else (see --busy-exit-code)
       126  COMMAND cannot be executed
       127  COMMAND was not found
