@@ -1,0 +1,3 @@
+module raftlock
+
+go 1.26
