@@ -4,6 +4,8 @@
                   each client has a lock of its own
   mutex-contended, service-contended
                   the same with one lock for all clients
+  go-client       raftlock's own Go client over HTTP, against concurrency.Mutex on etcd;
+                  the goroutines share one client object, unless --connections says otherwise
   failover        a client's median gap after SIGKILL of the leader
   expiry          the time until leases that end together are gone, each with its key
   idle            raftlock's native locks beside idle gateways, against no gateways

@@ -11,6 +11,9 @@ from bench.peers.warm_up import leader_of
 from bench.report.results import EMPTY_SLICE, BenchError
 from bench.stats.summaries import latency_summary
 
+OVER_HTTP = "raftlock"
+"""The recipe that uses raftlock's own Go client."""
+
 
 async def _metered(load: Load, running: Running, seconds: float | None) -> tuple[Result, Result]:
     """Return a load's result, and the CPU seconds that were used between its two marks.
@@ -44,7 +47,8 @@ async def lock_and_unlock(
 ) -> Result:
     """Run a closed loop. An operation is a lock and its unlock."""
     await leader_of(system, running)
-    async with system.client.run(running.addresses, recipe, **flags) as load:
+    addresses = running.http if recipe == OVER_HTTP else running.addresses
+    async with system.client.run(addresses, recipe, **flags) as load:
         result, cpu_s = await _metered(load, running, seconds)
     latencies: Sequence[float] = system.checked(result)["latencies"]
     if not latencies:

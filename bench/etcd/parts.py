@@ -21,15 +21,25 @@ from bench.peers.warm_up import fresh_servers
 from bench.stats.ratios import OURS
 from bench.stats.rounds import interleaved, median_round
 
+OWN_CLIENT = "go-client"
+"""The loop in which each system has its own Go client."""
 LOOPS = {
     "mutex": ("mutex", False),
     "service": ("service", False),
     "mutex-contended": ("mutex", True),
     "service-contended": ("service", True),
+    OWN_CLIENT: ("mutex", False),
 }
 """The recipe of each closed loop, and whether all clients want the same lock."""
 ALL = (*LOOPS, "failover", "expiry", "idle")
-TARGETS = {"mutex": 1.5, "service": 1.5, "failover": 5.0, "expiry": 10.0, "idle": 1.0}
+TARGETS = {
+    "mutex": 1.5,
+    "service": 1.5,
+    OWN_CLIENT: 1.5,
+    "failover": 5.0,
+    "expiry": 10.0,
+    "idle": 1.0,
+}
 CONTENDED_SHARE = 1 / 2
 """Of `--seconds`. These loops have no target, and mainly test mutual exclusion."""
 IDLE_SLICES = 4
@@ -98,13 +108,15 @@ def _both(systems: Sequence[Reference]) -> Iterator[Pair]:
 
 def _loop(name: str, pair: Pair, options: argparse.Namespace) -> Row:
     recipe, contended = LOOPS[name]
+    connections = options.connections or (1 if name == OWN_CLIENT else options.clients)
     rounds: defaultdict[str, list[Result]] = defaultdict(list)
     for order in interleaved(pair, options.rounds):
         for system, running in order:
+            load = loads.OVER_HTTP if (name, system.name) == (OWN_CLIENT, OURS) else recipe
             job = loads.lock_and_unlock(
-                system, running, recipe, options.seconds * (CONTENDED_SHARE if contended else 1),
+                system, running, load, options.seconds * (CONTENDED_SHARE if contended else 1),
                 clients=options.clients,
-                connections=options.connections or options.clients,
+                connections=connections,
                 names=1 if contended else options.clients,
             )  # fmt: skip
             rounds[system.name].append(uvloop.run(job))

@@ -74,6 +74,8 @@ class Running:
 
     addresses: list[str]
     servers: Servers
+    http: Sequence[str] = ()
+    """The addresses of raftlock's HTTP API."""
 
 
 def free_ports(count: int) -> list[int]:

@@ -59,7 +59,7 @@ def nodes(folder: Path, places: Sequence[Place], *, gateways: bool = False) -> I
     with servers(commands, folder) as started:
         asyncio.run(until_ready(begin, Raftlock.name))
         asyncio.run(find_leader(client))
-        yield Running(etcd if gateways else client, started)
+        yield Running(etcd if gateways else client, started, http)
 
 
 class RaftlockWaiter:

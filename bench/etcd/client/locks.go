@@ -42,6 +42,25 @@ func byService(ctx context.Context, session *concurrency.Session, name string) (
 	}, nil
 }
 
+// Contenders are the clients of a closed loop. finish closes them, and returns the locks that are left.
+type contenders struct {
+	lock   func(ctx context.Context, client int, name string) (int64, func() error, error)
+	finish func() []string
+}
+
+func withEtcd(lock recipe) contenders {
+	opened := sessions()
+	return contenders{
+		lock: func(ctx context.Context, i int, name string) (int64, func() error, error) {
+			return lock(ctx, opened[i], name)
+		},
+		finish: func() []string {
+			defer together(*clients, func(i int) { must(0, opened[i].Close()) })
+			return keysLeft(opened[0].Client())
+		},
+	}
+}
+
 // A guard notices two holders of one lock, and revisions that do not grow.
 type guard struct {
 	holders  atomic.Int32
@@ -60,8 +79,8 @@ func (g *guard) hold(name string, revision int64, keep time.Duration, found *Fin
 }
 
 // closedLoop measures from the end of a warm-up until stdin closes.
-func closedLoop(lock recipe) any {
-	found, opened, guards := newFindings(), sessions(), make([]guard, *names)
+func closedLoop(all contenders) any {
+	found, guards := newFindings(), make([]guard, *names)
 	latencies := make([][]float64, *clients)
 	var keep time.Duration
 	if *names < *clients {
@@ -88,7 +107,7 @@ func closedLoop(lock recipe) any {
 		name := fmt.Sprint(prefix, i%*names)
 		for !over.Load() {
 			began := time.Now()
-			revision, unlock, err := lock(ctx, opened[i], name)
+			revision, unlock, err := all.lock(ctx, i, name)
 			if err == nil {
 				guards[i%*names].hold(name, revision, keep, found)
 				err = unlock()
@@ -101,10 +120,9 @@ func closedLoop(lock recipe) any {
 			}
 		}
 	})
-	for _, key := range keysLeft(opened[0].Client()) {
+	for _, key := range all.finish() {
 		found.violated("%s is left after its unlock", key)
 	}
-	together(*clients, func(i int) { must(0, opened[i].Close()) })
 	return struct {
 		*Findings
 		Seconds   float64   `json:"seconds"`

@@ -1,5 +1,5 @@
-// The load generator of `python -m bench etcd`. It uses etcd's own client, and does not know
-// which system answers. Every line on stdout is JSON, and the last one is the result.
+// The load generator of `python -m bench etcd`. Except in raftlock.go, it uses etcd's own client
+// and does not know which system answers. Every line on stdout is JSON, and the last one is the result.
 package main
 
 import (
@@ -27,7 +27,7 @@ const (
 
 var (
 	endpoints   = flag.String("endpoints", "", "HOST:PORT,... (required)")
-	load        = flag.String("load", "", "mutex, service, probe or expiry")
+	load        = flag.String("load", "", "mutex, service, raftlock, probe or expiry")
 	clients     = flag.Int("clients", 64, "clients, each with a session of its own")
 	connections = flag.Int("connections", 64, "connections to each node, which the clients share")
 	names       = flag.Int("names", 64, "locks, which the clients share")
@@ -138,9 +138,11 @@ func main() {
 	}
 	switch *load {
 	case "mutex":
-		say(closedLoop(byMutex))
+		say(closedLoop(withEtcd(byMutex)))
 	case "service":
-		say(closedLoop(byService))
+		say(closedLoop(withEtcd(byService)))
+	case "raftlock":
+		say(closedLoop(withRaftlock()))
 	case "probe":
 		say(probe())
 	case "expiry":

@@ -11,6 +11,7 @@ import pytest
 from bench.__main__ import main
 from bench.etcd import go_client, loads
 from bench.etcd.systems import Gateways, Reference
+from bench.harness.servers import Running
 
 CLIENT = """
 import json, sys
@@ -27,19 +28,19 @@ def measured(locks, gone_s, **more):
 
 @pytest.fixture
 def bench(tmp_path, monkeypatch):
-    def run(ours, theirs):
+    def run(ours, theirs, names="mutex,expiry"):
         program = tmp_path / "client"
-        results = {"raftlock": ours, "etcd": theirs}
+        results = {"raftlock": ours, "etcd": theirs, "http": measured(500, 0)}
         program.write_text(f"#!{sys.executable} -S{CLIENT.format(results=results)}")
         program.chmod(0o700)
         client = go_client.GoClient(program)
         monkeypatch.setattr(go_client, "built", lambda _: contextlib.nullcontext(client))
-        line = "etcd --loads mutex,expiry --rounds 1 --seconds 0.001 --json"
+        line = f"etcd --loads {names} --rounds 1 --seconds 0.001 --json"
         return main([*line.split(), str(tmp_path / "out.json")])
 
     def running(system, *_):
         servers = SimpleNamespace(processes=[])
-        return contextlib.nullcontext(SimpleNamespace(addresses=[system.name], servers=servers))
+        return contextlib.nullcontext(Running([system.name], servers, ["http"]))
 
     for kind in (Gateways, Reference):
         monkeypatch.setattr(kind, "missing", lambda _: None)
@@ -55,6 +56,13 @@ def test_ratios_are_above_one_where_raftlock_is_better(bench, tmp_path):
     figures = {name: (row["raftlock"], row["other"], row["ratio"]) for name, row in rows.items()}
     assert figures == {"mutex": (150, 50, 3), "expiry": (2, 30, 15)}
     assert rows["mutex"]["rounds"]["etcd"][0]["client_us"] == 5_000
+
+
+def test_the_go_client_uses_http_on_raftlock_only(bench, tmp_path):
+    assert bench(measured(300, 0), measured(100, 0), "go-client") == 0
+
+    rows = json.loads((tmp_path / "out.json").read_text())["results"]["loads"]
+    assert rows["go-client"]["ratio"] == 5
 
 
 @pytest.mark.parametrize(
