@@ -23,6 +23,8 @@ SLOW_FOLDERS = {Path(__file__).parent / name for name in ("e2e", "balancer", "et
 collect_ignore = ["helm"]
 # `make upgrade-test` runs these. They need the previous release.
 collect_ignore += ["upgrade"]
+# `make conformance` runs these. They need the toolchain of every client.
+collect_ignore += ["conformance"]
 
 # Property tests build many lock tables. At the default threshold, collecting takes a third of their time.
 gc.set_threshold(50_000)

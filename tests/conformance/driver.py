@@ -45,3 +45,99 @@ A command that fails is answered with a `message` and one of these as `error`:
 
 Fields that are not listed here are ignored, and a field that is null may be left out.
 """
+
+import contextlib
+import itertools
+import json
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections import defaultdict
+from queue import Empty, SimpleQueue
+
+PATIENCE_S = 40
+"""Ends a hang. It is shorter than the minute after which a gateway cleans up behind a client."""
+
+
+class Driver:
+    """A driver's process."""
+
+    def __init__(self, command: list[str]) -> None:
+        self._process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            encoding="utf-8",
+            process_group=0,
+        )
+        self._ids = itertools.count(1)
+        self._lines: dict[tuple[int, bool], SimpleQueue] = defaultdict(SimpleQueue)
+        self._mutex = threading.Lock()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+        try:
+            self.protocol = self.answer(0)["protocol"]
+        except AssertionError:
+            self.stop()
+            raise
+
+    def send(self, op: str, **fields) -> int:
+        """Send a command, and return its id."""
+        with self._mutex:
+            call = next(self._ids)
+            print(
+                json.dumps({"id": call, "op": op, **fields}), file=self._process.stdin, flush=True
+            )
+        return call
+
+    def answer(self, call: int) -> dict:
+        """Wait for a command's answer. Its `at` is when it arrived, by `time.monotonic`."""
+        return self._next(call, is_event=False)
+
+    def event(self, call: int) -> dict:
+        """Wait for the next event of a lock or a watch. It has an `at` too."""
+        return self._next(call, is_event=True)
+
+    def has_answer(self, call: int) -> bool:
+        """Return whether `answer` would return at once."""
+        return not self._queue(call, is_event=False).empty()
+
+    def has_event(self, call: int) -> bool:
+        """Return whether `event` would return at once."""
+        return not self._queue(call, is_event=True).empty()
+
+    @contextlib.contextmanager
+    def paused(self):
+        """Stop the process during the block."""
+        os.killpg(self._process.pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.killpg(self._process.pid, signal.SIGCONT)
+
+    def stop(self) -> None:
+        """End the process."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self._reader.join()
+        with contextlib.suppress(BrokenPipeError), self._process:
+            pass
+
+    def _queue(self, call: int, *, is_event: bool) -> SimpleQueue:
+        with self._mutex:
+            return self._lines[call, is_event]
+
+    def _next(self, call: int, *, is_event: bool) -> dict:
+        queue = self._queue(call, is_event=is_event)
+        for _ in range(PATIENCE_S):
+            with contextlib.suppress(Empty):
+                return queue.get(timeout=1)
+            assert self._reader.is_alive(), "the driver has exited, or printed what is not JSON"
+        raise AssertionError(f"no {'event' if is_event else 'answer'} for command {call}")
+
+    def _read(self) -> None:
+        for line in self._process.stdout:
+            message = {**json.loads(line), "at": time.monotonic()}
+            self._queue(message.get("id", 0), is_event="event" in message).put(message)

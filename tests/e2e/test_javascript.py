@@ -5,7 +5,6 @@ It is the proof that the document is enough: if a change of the protocol breaks 
 
 import os
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -14,14 +13,12 @@ import pytest
 from raftlock.admin.bootstrap import bootstrap
 from raftlock.client import Client
 from tests.e2e.conftest import Cluster
+from tests.e2e.npm import install_client
 from tests.e2e.shard_set import ShardSet
 from tests.e2e.test_tls import Secured
-from tests.tools import unavailable
 
 ROOT = Path(__file__).parents[2]
 CLIENT = ROOT / "wire" / "clients" / "javascript"
-NODE_MAJOR_MIN = 26
-INSTALL_S_MAX = 120
 FILE_MS_MAX = 120_000
 RUN_S_MAX = 200
 DOCUMENTS = [
@@ -34,31 +31,10 @@ DOCUMENTS = [
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("javascript")]
 
 
-def node_major() -> int:
-    """Return the major version of the Node here, 0 if there is none."""
-    if shutil.which("node") is None or shutil.which("npm") is None:
-        return 0
-    done = subprocess.run(["node", "--version"], capture_output=True, text=True, check=True)
-    return int(done.stdout.strip().removeprefix("v").split(".")[0])
-
-
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the client with the locked version of its dependency."""
-    if (major := node_major()) < NODE_MAJOR_MIN:
-        unavailable(
-            f"node {NODE_MAJOR_MIN} or later and npm are needed; node here: {major or 'none'}"
-        )
-    copy = tmp_path_factory.mktemp("npm") / "javascript"
-    shutil.copytree(CLIENT, copy, ignore=shutil.ignore_patterns("node_modules"))
-    done = subprocess.run(
-        ["npm", "ci", "--omit=dev", "--no-audit", "--no-fund", "--prefer-offline"],
-        cwd=copy, capture_output=True, text=True, timeout=INSTALL_S_MAX, check=False,
-    )  # fmt: skip
-    if done.returncode != 0 and "network" in done.stderr.lower():
-        unavailable(f"npm ci reaches no registry: {done.stderr.strip().splitlines()[-1]}")
-    assert done.returncode == 0, done.stderr
-    return copy
+    return install_client(CLIENT, tmp_path_factory.mktemp("npm"))
 
 
 def run_tests(installed: Path, environment: dict[str, str]) -> str:
