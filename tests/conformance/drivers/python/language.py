@@ -12,7 +12,7 @@ PLANTS = [
         "delayed_grant",
         "client/core/acquire.py",
         "deadline_us = call.first_us + ttl_us -",
-        "deadline_us = self._calls.now_us + ttl_us -",
+        "deadline_us = now_us + ttl_us -",
     ),
     Plant(
         "a renewal's deadline counts from its answer",
