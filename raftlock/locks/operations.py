@@ -20,6 +20,7 @@ from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
 from raftlock.locks.versions import (
     CLAIMS_SINCE,
+    KEYED_CANCEL_SINCE,
     KEYED_SINCE,
     KEYS_SINCE,
     RECOVERY_WAIT_SINCE,
@@ -145,6 +146,8 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.AcquireKeyed:  Operation(LOG, P.LOCK, keyed.acquire_keyed,
                                sheddable=True, acquires=True, since=KEYED_SINCE, scope=NAME),
     r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
+    r.CancelKeyed:   Operation(LOG, P.LOCK, keyed.cancel_keyed, "resource owner",
+                               since=KEYED_CANCEL_SINCE, scope=NAME),
     r.Renew:         Operation(RENEW, P.HOLDER),
     r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms",
                                holds_renewals=True, scope=NAME),

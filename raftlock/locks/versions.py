@@ -4,7 +4,7 @@ All nodes must apply a log identically, so new behaviour takes effect only from 
 logged SetVersion. A version stays here as long as a log or a snapshot of it may have to be read.
 """
 
-KNOWN = (1, 6, 7, 8, 9, 10, 11, 12, 13)
+KNOWN = (1, 6, 7, 8, 9, 10, 11, 12, 13, 14)
 """A new cluster starts at 1. No release has written 2 to 5."""
 
 OWNERS_SINCE = 6
@@ -43,6 +43,8 @@ KEYED_SINCE = 12
 """An acquire with an idempotency key is one command, and needs a session only if it waits."""
 RUNS_SINCE = 13
 """Jobs that run once in a period, and the calendar clock that periods follow."""
+KEYED_CANCEL_SINCE = 14
+"""An acquire may be cancelled by its idempotency key."""
 
 
 class UnknownCommand(Exception):

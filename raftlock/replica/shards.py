@@ -11,9 +11,9 @@ from raftlock.locks.operations import OPERATIONS, Scope
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.requests import (
     AcquireClaims,
-    AcquireKeyed,
     Attach,
     KeepAlive,
+    KeyedRequest,
     OpenSession,
     Renew,
     Request,
@@ -68,7 +68,7 @@ def _misplaced(request: Any, placement: Placement) -> BadRequest | None:
         name = request.name
     else:
         return None
-    if isinstance(request, AcquireClaims | AcquireKeyed) and (
+    if isinstance(request, AcquireClaims | KeyedRequest) and (
         problem := mixed_keys([claim.resource for claim in request.claims])
     ):
         return BadRequest(id=request.id, final=False, field="claims", problem=problem)

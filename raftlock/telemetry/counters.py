@@ -17,10 +17,11 @@ from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Reset, WatchEnd
 
+_COUNTED_AS = {int(Op.ACQUIRE_KEYED): int(Op.ACQUIRE), int(Op.CANCEL_KEYED): int(Op.CANCEL)}
 OPERATIONS = {
     int(op): op.name.lower()
     for op in Op
-    if op not in (Op.HELLO, Op.ACQUIRE_KEYED) and not Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS
+    if op != Op.HELLO and op not in _COUNTED_AS and not Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS
 }
 STATUSES = tuple(status.name.lower() for status in Status)
 EVENTS = {int(event): event.name.lower() for event in Event}
@@ -51,7 +52,6 @@ SAMPLES_MAX = 1_024
 
 _WIDTH = len(STATUSES)
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
-_ACQUIRE_KEYED = int(Op.ACQUIRE_KEYED)
 
 
 class Counters:
@@ -102,7 +102,7 @@ class Counters:
         """Count the responses to these requests."""
         operations = self.operations
         for request, answer in zip(requests, answers, strict=True):
-            code = _ACQUIRE if request.code == _ACQUIRE_KEYED else request.code
+            code = _COUNTED_AS.get(request.code, request.code)
             operations[code * _WIDTH + answer.status] += 1
 
     def refused(self, answers: Sequence[Answer]) -> None:

@@ -428,7 +428,7 @@ async def test_every_documented_path_is_there_and_answers_as_documented(caller: 
     grant = {"resourceId": ACQUIRE["resourceId"], "lockToken": token}
     ending = {**grant, "reason": "it is stuck"}
     bodies = {
-        "acquire": ACQUIRE, "renew": grant, "release": grant, "check": grant, "force-release": ending,
+        "acquire": ACQUIRE, "cancel": ACQUIRE, "renew": grant, "release": grant, "check": grant, "force-release": ending,
         "change-metadata": {**grant, "metadata": {"value": "v"}},
         "begin-run": {**grant, "period": 60}, "finish-run": {**grant, "period": 60, "exitCode": 0},
         "renew-many": {"locks": [grant]}, "release-many": {"locks": [grant]},

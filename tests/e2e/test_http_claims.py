@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_claims")]
 ANSWERS = {
     "acquire": "Granted", "renew": "Granted", "release": "Released", "check": "Checked",
     "force-release": "Ended", "change-metadata": "MetadataChanged",
-    "begin-run": "RunBegun", "finish-run": "RunFinished",
+    "begin-run": "RunBegun", "finish-run": "RunFinished", "cancel": "Cancelled",
 }  # fmt: skip
 
 
@@ -208,6 +208,25 @@ async def test_a_forced_out_holder_is_told_by_whom_and_why(api):
     assert "host is gone" in told[0]["detail"]
     assert (await api.get("locks/billing/forced"))["forcings"][0]["clientId"] == "stuck"
     assert (await api.post("force-release", why))["lockToken"] == other["lockToken"]
+
+
+async def test_a_cancel_through_another_node_ends_a_wait_and_a_grant(api):
+    body = {"resourceId": "cancelled", "clientId": "me", "ttl": 60, "blocking": True}
+
+    def post(operation, key, node):
+        return api.post(operation, body, node=node, headers={"Idempotency-Key": key})
+
+    assert (await post("acquire", "holds", 1))["success"]
+    waiting = asyncio.create_task(post("acquire", "waits", 1))
+    while not (await api.get("locks/cancelled"))["queue"]:
+        await asyncio.sleep(0.01)
+
+    for key in ("waits", "holds", "late"):
+        assert await post("cancel", key, 2) == {"success": True}
+        assert kind(await post("acquire", key, 2)) == "cancelled"
+    assert kind(await waiting) == "cancelled"
+    assert kind(await api.get("locks/cancelled")) == "not-found"
+    assert (await api.post("cancel", body))["field"] == "Idempotency-Key"
 
 
 async def test_a_job_is_due_until_it_has_succeeded(api):

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftlock.locks import VERSIONS, LockTable, open_sweeps
-from raftlock.locks.versions import KEYED_SINCE, RUNS_SINCE
+from raftlock.locks.versions import KEYED_CANCEL_SINCE, KEYED_SINCE, RUNS_SINCE
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.requests import from_fields
 from tests.model.logs import FIRST_TOKEN, NAMES
@@ -95,6 +95,13 @@ class Tables(RuleBasedStateMachine):
         """Acquire by a nonce, which may be that of a session."""
         fields = (bytes([nonce]) * 16, ((name, 1, 1),), "o", 300, wait, None)
         self._apply(Op.ACQUIRE_KEYED, *fields, caller=caller)
+
+    @precondition(lambda self: self.table.version >= KEYED_CANCEL_SINCE)
+    @rule(nonce=st.integers(2, 6), name=names, wait=st.sampled_from([0, 5_000]), caller=callers)
+    def cancel_keyed(self, nonce: int, name: str, wait: int, caller: tuple[str, str]) -> None:
+        """Cancel by a nonce, with the fields of its acquire or others."""
+        fields = (bytes([nonce]) * 16, ((name, 1, 1),), "o", 300, wait, None)
+        self._apply(Op.CANCEL_KEYED, *fields, caller=caller)
 
     @precondition(lambda self: self.table.version >= RUNS_SINCE)
     @rule(

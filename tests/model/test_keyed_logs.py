@@ -32,6 +32,7 @@ class KeyedAuthor(Author):
             self.time_out: 15,
             self.keyed: 40,
             self.keyed_again: 40,
+            self.cancel_key: 15,
             self.open_for_key: 6,
             self.expire_session: 4,
             self.limit_counts: 5,
@@ -69,6 +70,10 @@ class KeyedAuthor(Author):
         if self.rng.random() < 0.1:
             return (*before[:2], *self.draw()[2:])
         return (*before, metadata and dict(self.rng.sample(list(metadata.items()), 2)))
+
+    def cancel_key(self):
+        _, *fields = self.rng.choice((self.keyed, self.keyed_again, self.keyed_again))()
+        return (Op.CANCEL_KEYED, *fields)
 
     def open_for_key(self):
         """Do what a gateway does before version 12, for a new key or a known one."""
@@ -140,6 +145,9 @@ def test_the_keyed_logs_reach_every_outcome():
     assert {found for code, found in outcomes if code == Op.ACQUIRE_KEYED} >= {
         "OK", "OK again", "OFFERED again", "QUEUED", "HELD", "NOT_HELD", "TIMEOUT", "CANCELLED",
         "FORBIDDEN", "BAD_REQUEST", "waiters", "sessions", "table_size", "restore",
+    }  # fmt: skip
+    assert {found for code, found in outcomes if code == Op.CANCEL_KEYED} == {
+        "CANCELLED", "FORBIDDEN", "BAD_REQUEST", "table_size",
     }  # fmt: skip
     assert (Op.OPEN_SESSION, "version") in outcomes
     assert forgotten > 100

@@ -423,6 +423,25 @@ def _use_keyed(node: LoneNode, prefix: str) -> None:
         answer = node.ask(Op.ACQUIRE_KEYED, *fields)
         if name.endswith("ended") and answer[1] == Status.OK:
             node.ask(Op.RELEASE, fields[1][0][0], answer[4])
+    _cancel_keyed(node, prefix)
+
+
+def cancelled_acquires(prefix: str) -> list[tuple[Any, ...]]:
+    """Return the fields of keyed acquires that are cancelled: a grant, a waiter and a late one."""
+    claims = [(f"{prefix}/cancelled", 1, 1)]
+    return [
+        (f"x {prefix} {name}".encode().ljust(16), claims, name, DAY_MS, DAY_MS, None)
+        for name in ("granted", "waits", "late")
+    ]
+
+
+def _cancel_keyed(node: LoneNode, prefix: str) -> None:
+    granted, waits, late = cancelled_acquires(prefix)
+    for fields in (granted, waits):
+        node.ask(Op.ACQUIRE_KEYED, *fields)
+    for fields in (waits, granted, late):
+        node.ask(Op.CANCEL_KEYED, *fields)
+    node.ask(Op.ACQUIRE_KEYED, *late)
 
 
 def _use_runs(node: LoneNode, prefix: str) -> None:

@@ -27,6 +27,7 @@ from tests.storage.golden_run import (
     Directory,
     LoneNode,
     Opened,
+    cancelled_acquires,
     copy_of,
     files,
     main,
@@ -106,7 +107,7 @@ def test_a_gateway_gets_the_same_outcomes_for_its_idempotency_keys(release, tmp_
     node.close()
 
     assert answers == (GOLDEN / release / "keyed.txt").read_text().splitlines()
-    assert saved == {
+    assert {nonce for nonce in saved if not nonce.startswith(b"x ")} == {
         b"forgotten",
         b"order granted",
         b"order shared",
@@ -114,6 +115,21 @@ def test_a_gateway_gets_the_same_outcomes_for_its_idempotency_keys(release, tmp_
         b"order refused",
     }
     assert (waiters, is_forgotten) == (["waits"], True)
+
+
+def test_cancelled_keys_stay_cancelled(tmp_path):
+    """Those of "order" come from the snapshot, and those of "job" from the log."""
+    node = LoneNode(copy_of(GOLDEN / "version-14" / "data", tmp_path))
+    assert node.replica.table.keyed.get(b"x order late".ljust(16))
+    node.lead()
+    statuses = {
+        node.ask(Op.ACQUIRE_KEYED, *fields)[1]
+        for prefix in ("order", "job")
+        for fields in cancelled_acquires(prefix)
+    }
+    node.close()
+
+    assert statuses == {Status.CANCELLED}
 
 
 @pytest.mark.parametrize("release", WITH_RUNS)

@@ -288,9 +288,11 @@ FIELDS: dict[int, dict[str, Rule]] = {
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 
+_KEYED = {"nonce": _nonce, "claims": _claims, **_TERMS, "ttl_ms": _ttl}
 GATEWAY_FIELDS: dict[int, dict[str, Rule]] = {
     **FIELDS,
-    Op.ACQUIRE_KEYED: {"nonce": _nonce, "claims": _claims, **_TERMS, "ttl_ms": _ttl},
+    Op.ACQUIRE_KEYED: _KEYED,
+    Op.CANCEL_KEYED: _KEYED,
     Op.LIST_WITHIN: {**FIELDS[Op.LIST], "prefixes": _prefixes},
 }
 """The same for a gateway, and for a follower that forwards."""

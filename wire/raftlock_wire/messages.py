@@ -77,6 +77,8 @@ class Op(IntEnum):
     """Ask whether the job of a held lock is due in this period (P8)."""
     FINISH_RUN = 68
     """Record the job's exit code."""
+    CANCEL_KEYED = 69
+    """Withdraw a keyed acquire. Only a gateway sends it."""
 
     LINK = 63
     """The hello of a gateway, whose requests then state their senders."""

@@ -203,6 +203,7 @@ ANSWERS: dict[int, dict[int, Reader]] = {
     | _ok(answers.KeyedGranted, Status.OFFERED)
     | {Status.QUEUED: record(answers.KeyedQueued), Status.HELD: record(answers.ClaimHeld)},
     Op.CANCEL: {Status.CANCELLED: record(answers.Cancelled)},
+    Op.CANCEL_KEYED: {Status.CANCELLED: record(answers.Cancelled)},
     Op.RENEW: {Status.OK: listing(answers.Renewed, "items", _lease, count_min=1)},
     Op.CHANGE_TTL: _ok(answers.LeaseTerms, Status.HELD),
     Op.CHANGE_METADATA: _ok(answers.MetadataSerial, Status.HELD),

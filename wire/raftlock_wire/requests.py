@@ -161,8 +161,8 @@ class AcquireClaims(Request, tag=int(Op.ACQUIRE_CLAIMS)):
             check_request(self.fields())
 
 
-class AcquireKeyed(Request, tag=int(Op.ACQUIRE_KEYED)):
-    """An acquire that belongs to no session. Its retries have the same nonce."""
+class KeyedRequest(Request):
+    """A request that states an acquire which belongs to no session, and its nonce."""
 
     id: Number
     nonce: Annotated[bytes, Meta(min_length=limits.NONCE_SIZE, max_length=limits.NONCE_SIZE)]
@@ -194,6 +194,14 @@ class AcquireKeyed(Request, tag=int(Op.ACQUIRE_KEYED)):
             or (self.metadata and len(encode(self.metadata)) > limits.METADATA_SIZE_MAX)
         ):
             check_request(self.fields(), GATEWAY_FIELDS)
+
+
+class AcquireKeyed(KeyedRequest, tag=int(Op.ACQUIRE_KEYED)):
+    """Its retries have the same nonce."""
+
+
+class CancelKeyed(KeyedRequest, tag=int(Op.CANCEL_KEYED)):
+    """It repeats the acquire's fields, since the table remembers only a hash of them."""
 
 
 def _surely_valid(claims: tuple[Claim, ...]) -> bool:
@@ -739,7 +747,7 @@ def from_fields(fields: Sequence[Any]) -> Request:
     request = TYPES[code](*values)
     if isinstance(request, AcquireClaims):
         request.claims = tuple([Claim(*claim) for claim in values[4]])
-    elif isinstance(request, AcquireKeyed):
+    elif isinstance(request, KeyedRequest):
         request.claims = tuple([Claim(*claim) for claim in values[2]])
     elif isinstance(request, WriteKeys | ReadKeys):
         request.operation = convert(values[1], KeyOperation)

@@ -52,6 +52,7 @@ _REASONS: dict[type[r.Request], str] = {
     r.WaitTimeout: "its wait was over",
     r.EndDeadlock: "it was in a deadlock",
     r.Cancel: "it was cancelled",
+    r.CancelKeyed: "it was cancelled",
     r.CloseSession: "its client closed it",
 }
 """Why a command ended a grant, a wait or a session."""
@@ -60,6 +61,7 @@ _SHOWN_AS = {
     Op.LOGGED_RENEW: Op.RENEW,
     Op.ACQUIRE_CLAIMS: Op.ACQUIRE,
     Op.ACQUIRE_KEYED: Op.ACQUIRE,
+    Op.CANCEL_KEYED: Op.CANCEL,
     Op.SHARD_GENESIS: Op.GENESIS,
 }
 _NAMES = {int(op): _SHOWN_AS.get(op, op).name.lower() for op in Op}
@@ -478,6 +480,9 @@ def _row(operation: str, columns: str, values: Sequence[Any]) -> Row:
 
 def _why_dequeued(request: r.Request, row: Row) -> str:
     """Return why a wait ended: by a command of its slot, or else because its session had ended."""
+    if isinstance(request, r.CancelKeyed) and (row["owner"], row["slot"]) == (request.owner, 0):
+        # It does not state its session.
+        return _REASONS[r.CancelKeyed]
     named = request.cycle[0] if isinstance(request, r.EndDeadlock) else request
     if not isinstance(named, (*_ACQUIRES, r.Cancel, r.WaitTimeout, r.Edge)):
         return "its session ended"

@@ -4,7 +4,7 @@
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
@@ -18,6 +18,7 @@ from raftlock.gateways.cluster.watch import ShardWatch
 from raftlock.gateways.core import errors
 from raftlock.gateways.core.acquire import ANSWER_TIMEOUT_US, CallerAcquire, Lease, Outcome, Terms
 from raftlock.gateways.core.errors import NotServed, Refused
+from raftlock.gateways.core.keyed import nonce_of
 from raftlock.gateways.core.link import LinkSession
 from raftlock.upgrade.acquire import TwoStepAcquire
 from raftlock_wire import answers
@@ -116,6 +117,24 @@ class ShardClient:
         if isinstance(outcome, errors.WaitTimedOut):
             await self._add_holder(outcome, terms, caller)
         raise outcome if isinstance(outcome, Refused) else self.explain(outcome)
+
+    async def cancel(self, terms: Terms, caller: Caller, key: str) -> None:
+        """Withdraw the acquire with this idempotency key, whether or not it has arrived (R3)."""
+        self._host.admit(self._number, caller, Priority.HOLDER)
+        link, claims = self.link(), tuple([r.Claim(*claim) for claim in terms.claims])
+
+        def build(request_id: int) -> r.CancelKeyed:
+            # The link knows its cluster only once it is connected.
+            nonce = nonce_of(link.cluster_id, *_identity_for_key(caller, key))
+            return r.CancelKeyed(request_id, nonce, claims, *terms[1:])
+
+        sent = self._send(build, caller, Priority.HOLDER, ANSWER_TIMEOUT_S, is_patient=True)
+        answer = self._served((await sent)[0])
+        if isinstance(answer, answers.QuotaExceeded):
+            # There is no room to record the key yet, and the caller must not give up.
+            why = errors.refusal_of(answer).why
+            raise self.explain(NotServed(unknown=False, why=why, retry_after_ms=1_000))
+        errors.expect(answer, answers.Cancelled)
 
     def abandon(self, lease: Lease, caller: Caller) -> None:
         """Release in the background a grant that its caller will never hear of."""
@@ -245,7 +264,7 @@ class ShardClient:
 
     def _send(
         self,
-        request: r.Request,
+        request: r.Request | Callable[[int], r.Request],
         caller: Caller,
         priority: Priority,
         within_s: float,

@@ -218,6 +218,8 @@ def refusal_of(answer: Answer) -> Refused | NotServed:
             return Forbidden(answer.why)
         case answers.BadRequest(field="n"):
             return KeyReused("the idempotency key was already used for a different acquire")
+        case answers.BadRequest(field="code"):
+            return NotServed(unknown=False, why="a node has not been upgraded yet")
         case answers.BadRequest():
             return InvalidRequest(f"{answer.field}: {answer.problem}", answer.field)
         case answers.Refused(cause="no_audit"):
@@ -249,7 +251,7 @@ def failure_of(result: AcquireResult | RaftlockError, wait_ms: int) -> Refused |
             return WaitTimedOut(f"not granted within {wait_ms / 1_000:g} s")
         case Status.SESSION_EXPIRED:
             return Cancelled("the request's session expired before the lock was granted; try again")
-    return Cancelled("the acquire was cancelled before the lock was granted; try again")
+    return Cancelled("the acquire was cancelled")
 
 
 def _held(result: AcquireResult) -> Held:

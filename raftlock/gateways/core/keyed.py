@@ -1,6 +1,6 @@
 """An acquire with an idempotency key, which belongs to no gateway.
 
-Its caller may be retrying successfully elsewhere, so it is never cancelled here: the leader times the wait out, an offer
+Its caller may be retrying successfully elsewhere, so only the caller cancels it. Otherwise the leader times the wait out, an offer
 that nobody accepts passes on, and a grant after a short wait expires (L10).
 """
 

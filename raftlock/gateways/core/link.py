@@ -91,7 +91,7 @@ class LinkSession(ClientSession):
     def send(
         self,
         sender: Sender | None,
-        request: Request,
+        request: Request | Callable[[int], Request],
         until_us: int | None,
         reply: Reply,
         *,
@@ -108,6 +108,7 @@ class LinkSession(ClientSession):
         One that `is_patient` also waits for its principal's rate of requests. `ends` sees each answer first, and
         may make it the outcome. With `once`, an attempt that gets no answer is the last. An attempt lasts at least
         `patience_us`. A request that may be large needs its `size` in bytes, and a RENEW the number of its `locks`.
+        A function builds each attempt from its id.
         """
 
         def answered(call: Call, answer: Answer, sent_us: int) -> bool:
@@ -128,7 +129,7 @@ class LinkSession(ClientSession):
             return True
 
         call = Call(
-            lambda request_id: replace(request, id=request_id),
+            request if callable(request) else lambda request_id: replace(request, id=request_id),
             answered,
             lambda call: reply(errors.not_served(call), call.sent_us),
             until_us,

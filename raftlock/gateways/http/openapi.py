@@ -135,6 +135,10 @@ def document() -> dict[str, Any]:
             f"{locks}/acquire": _post(
                 "acquire", "Acquire a lock, a share of one, or several", "Acquire", _answers("Granted", 409, 422, *_WRITE), _KEY
             ),
+            f"{locks}/cancel": _post(
+                "cancel", "Cancel an acquire by its key and its body, whether or not it has arrived", "Acquire", _answers("Cancelled", 422, *_BATCH),
+                _KEY | {"required": True, "description": "The acquire's key. After a 200, the acquire holds nothing, and its retries get 409 `cancelled` while the key is remembered."},
+            ),
             f"{locks}/renew": _post("renew", "Renew a lock's lease", "Renewal", _answers("Granted", 409, *_WRITE)),
             f"{locks}/release": _post("release", "Release a lock", "Grant", _answers("Released", *_WRITE)),
             f"{locks}/renew-many": _post("renewMany", "Renew the leases of many locks", "Grants", _answers("RenewedMany", *_BATCH)),

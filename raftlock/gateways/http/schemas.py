@@ -240,6 +240,7 @@ SCHEMAS: dict[str, Any] = {
             "periodStart": {**_COUNT, "format": "int64", "description": "Unix milliseconds."},
         }
     ),
+    "Cancelled": _object({"success": {"const": True}}),
     "RunFinished": _object({"success": {"const": True}}),
     "Granted": _object(
         {

@@ -205,10 +205,15 @@ def _repeat(state: State, request: AnyAcquire, session: Session, last: Outcome) 
     if request.n < last.n:
         problem = f"{request.n} is below {last.n}, the slot's last acquire"
         return BadRequest(id=request.id, field="n", problem=problem)
-    if last.of is not None and _content(last.of) != _content(request):
+    if is_of_another(last, request):
         problem = f"{last.n} of this slot was used for another acquire"
         return BadRequest(id=request.id, field="n", problem=problem)
     return _answer(state, request, session, last)
+
+
+def is_of_another(last: Outcome, request: AnyAcquire) -> bool:
+    """Return whether a slot's outcome is that of an acquire with other fields (R2)."""
+    return last.of is not None and _content(last.of) != _content(request)
 
 
 def _answer(state: State, request: AnyAcquire, session: Session, recorded: Outcome) -> Answer:
@@ -282,13 +287,19 @@ def cancel(state: State, request: Cancel, context: Context) -> Answer:
             granting.withdraw(state, session, request.slot, Status.CANCELLED, context.applied)
             withdrawn = WAITER if cancelled else NOTHING
         elif isinstance(cancelled, Grant):
-            grant = state.lookup(cancelled.resource, cancelled.token)
-            if grant is not None and grant.token == cancelled.token:
-                granting.revoke(state, grant, Transition.CANCELLED, context.applied)
-                withdrawn, token = GRANT, grant.token
+            withdrawn, token = cancel_grant(state, cancelled.resource, cancelled.token, context)
         content = _content(cancelled) if cancelled else None
         state.sessions.record(session, request.slot, outcome(request.n, Status.CANCELLED, content))
     return Cancelled(id=request.id, count=session.event_count, withdrawn=withdrawn, token=token)
+
+
+def cancel_grant(state: State, resource: str, token: int, context: Context) -> tuple[int, int]:
+    """End a grant if it still exists. Return what was withdrawn, and its token."""
+    grant = state.lookup(resource, token)
+    if grant is None or grant.token != token:
+        return NOTHING, 0
+    granting.revoke(state, grant, Transition.CANCELLED, context.applied)
+    return GRANT, token
 
 
 def _cancel_over_limit(state: State, request: Cancel, session: Session) -> Answer | None:
@@ -300,9 +311,14 @@ def _cancel_over_limit(state: State, request: Cancel, session: Session) -> Answe
         # was told CANCELLED. So the slot stays closed to this session.
         session.slots_max = min(session.slots_max, request.slot)
         return Cancelled(id=request.id, count=session.event_count, withdrawn=NOTHING, token=0)
+    return no_room_to_cancel(state, request.id)
+
+
+def no_room_to_cancel(state: State, request_id: int) -> Answer | None:
+    """Return the answer to the cancel of an unknown acquire, if the table cannot record it."""
     limit = state.size_limit
     if limit and state.size >= limit + limit // CANCEL_RESERVE:
-        return Overloaded(id=request.id, retry_after_ms=CANCEL_RETRY_MS, reason=TABLE_SIZE)
+        return Overloaded(id=request_id, retry_after_ms=CANCEL_RETRY_MS, reason=TABLE_SIZE)
     return None
 
 

@@ -1,7 +1,8 @@
 """Acquires with an idempotency key, whose nonce identifies them in place of (session, slot, n).
 
 A nonce has a live session or a keyed outcome, never both. One that is granted or refused at once
-gets the outcome, which is small. One that waits gets a session, which receives its events.
+gets the outcome, which is small. One that waits gets a session, which receives its events. A
+cancel turns either into CANCELLED, and gives an unknown nonce that outcome.
 """
 
 from hashlib import blake2b
@@ -18,6 +19,7 @@ from raftlock.locks.store.session import Session
 from raftlock_wire.answers import (
     Answer,
     BadRequest,
+    Cancelled,
     ClaimsGranted,
     Forbidden,
     Granted,
@@ -26,16 +28,18 @@ from raftlock_wire.answers import (
     Queued,
     QuotaExceeded,
     StillGranted,
+    WaitOver,
 )
 from raftlock_wire.limits import KEYED_TTL_MS
 from raftlock_wire.messages import Transition
-from raftlock_wire.requests import AcquireClaims, AcquireKeyed
+from raftlock_wire.requests import AcquireClaims, AcquireKeyed, Cancel, CancelKeyed, KeyedRequest
 from raftlock_wire.status import Status
 
 CONTENT_HASH_SIZE = 8
 
 _GRANTED, _OK = Transition.GRANTED, Status.OK
 _NOT_OWN = "the key is another principal's"
+_REUSED = "the key was used for another acquire"
 _encode_sorted = Encoder(order="deterministic").encode
 
 
@@ -46,7 +50,7 @@ def acquire_keyed(state: State, request: AcquireKeyed, context: Context) -> Answ
     applied, claims = context.applied, request.claims
     applied.names += len(claims)
     if recorded := state.keyed.get(request.nonce):
-        return _repeat(state, request, recorded, context)
+        return _repeat(state, request, recorded, context) or _answer(state, request, recorded)
     if refusal := acquire.table_refusal(state, request):
         return refusal
     if state.sessions.ending and not granting.can_grant(state, claims):
@@ -62,7 +66,38 @@ def acquire_keyed(state: State, request: AcquireKeyed, context: Context) -> Answ
     return kind(id=request.id, count=0, token=grant.token, rev=grant.rev)
 
 
-def _in_session(state: State, request: AcquireKeyed, session_id: int, context: Context) -> Answer:
+def cancel_keyed(state: State, request: CancelKeyed, context: Context) -> Answer:
+    """Withdraw the acquire of a nonce, whether or not it has arrived (R3)."""
+    if session_id := state.sessions.by_nonce.get(request.nonce):
+        return _in_session(state, request, session_id, context)
+    withdrawn, token = acquire.NOTHING, 0
+    outcome = KeyedOutcome(context.principal, _content(request), Status.CANCELLED, ())
+    if recorded := state.keyed.get(request.nonce):
+        if refusal := _repeat(state, request, recorded, context):
+            return refusal
+        if recorded.status is _OK:
+            (granted,) = recorded.detail
+            withdrawn, token = acquire.cancel_grant(state, request.resource, granted, context)
+        state.keyed.replace(request.nonce, outcome)
+    elif refusal := acquire.no_room_to_cancel(state, request.id):
+        return refusal
+    else:
+        state.keyed.add(request.nonce, outcome, state.stamp_us)
+    return Cancelled(id=request.id, count=0, withdrawn=withdrawn, token=token)
+
+
+def _cancel_in(state: State, session: Session, request: CancelKeyed, context: Context) -> Answer:
+    last = session.slots.get(request.slot)
+    if last is not None and acquire.is_of_another(last, _as_acquire_of(session, request)):
+        return BadRequest(id=request.id, field="n", problem=_REUSED)
+    if request.slot in session.waiting:
+        # Gateways that wait for this key see the new count in their next poll, and ask again.
+        session.count_event()
+    cancel = Cancel(request.id, session.session_id, request.slot, request.n)
+    return acquire.cancel(state, cancel, context)
+
+
+def _in_session(state: State, request: KeyedRequest, session_id: int, context: Context) -> Answer:
     session = state.sessions.to_change(session_id)
     assert session is not None
     if session.principal != context.principal:
@@ -70,6 +105,8 @@ def _in_session(state: State, request: AcquireKeyed, session_id: int, context: C
     # A request can overtake an expiry that the leader decided on before it arrived. That expiry
     # would forget a key that has just been used, so a new rev makes it void (L2).
     session.rev = state.applied_index
+    if type(request) is CancelKeyed:
+        return _cancel_in(state, session, request, context)
     return _extended(acquire.acquire(state, _as_acquire_of(session, request), context), session_id)
 
 
@@ -104,14 +141,15 @@ def _enqueue(state: State, request: AcquireKeyed, context: Context) -> Answer:
 
 
 def _repeat(
-    state: State, request: AcquireKeyed, recorded: KeyedOutcome, context: Context
-) -> Answer:
+    state: State, request: KeyedRequest, recorded: KeyedOutcome, context: Context
+) -> Answer | None:
+    """Keep a known key. Return a refusal if the request is not about the same acquire."""
     if recorded.principal != context.principal:
         return Forbidden(id=request.id, why=_NOT_OWN)
     state.keyed.keep(request.nonce, state.stamp_us)
     if recorded.content != _content(request):
-        return BadRequest(id=request.id, field="n", problem="the key was used for another acquire")
-    return _answer(state, request, recorded)
+        return BadRequest(id=request.id, field="n", problem=_REUSED)
+    return None
 
 
 def _answer(state: State, request: AcquireKeyed, recorded: KeyedOutcome) -> Answer:
@@ -121,11 +159,13 @@ def _answer(state: State, request: AcquireKeyed, recorded: KeyedOutcome) -> Answ
     if recorded.status is Status.QUOTA_EXCEEDED:
         quota, limit = recorded.detail
         return QuotaExceeded(id=request.id, quota=quota, limit=limit)
+    if recorded.status is Status.CANCELLED:
+        return WaitOver(id=request.id, status=int(Status.CANCELLED), count=0)
     (token,) = recorded.detail
     return _extended(acquire.repeat_grant(state, request, 0, _OK, token), 0)
 
 
-def _as_acquire_of(session: Session, request: AcquireKeyed) -> AcquireClaims:
+def _as_acquire_of(session: Session, request: KeyedRequest) -> AcquireClaims:
     terms = request.claims, request.owner, request.ttl_ms, request.wait_ms, request.metadata, ()
     return AcquireClaims(request.id, session.session_id, request.slot, request.n, *terms)
 
@@ -137,6 +177,6 @@ def _extended(answer: Answer, session_id: int) -> Answer:
     return KeyedQueued(**asdict(answer), session=session_id) if type(answer) is Queued else answer
 
 
-def _content(request: AcquireKeyed) -> bytes:
+def _content(request: KeyedRequest) -> bytes:
     asked = request.claims, request.owner, request.ttl_ms, request.wait_ms, request.metadata
     return blake2b(_encode_sorted(asked), digest_size=CONTENT_HASH_SIZE).digest()

@@ -92,6 +92,12 @@ class KeyedOutcomes:
         if self._ledger.meter is not None:
             self._ledger.meter.keyed(page.number, (stored,), 1)
 
+    def replace(self, nonce: bytes, outcome: KeyedOutcome) -> None:
+        """Change the outcome of a key that `keep` has just put on the last page."""
+        page = self.pages[-1]
+        before, page.stored[nonce] = page.stored[nonce], _encode(outcome)
+        self._ledger.size += len(page.stored[nonce]) - len(before)
+
     def keep(self, nonce: bytes, stamp_us: int) -> None:
         """Restart the time for which a key is remembered."""
         old, new = self.by_nonce[nonce], self._open_page(stamp_us)

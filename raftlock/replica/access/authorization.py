@@ -21,9 +21,9 @@ from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.messages import ListBy
 from raftlock_wire.requests import (
     AcquireClaims,
-    AcquireKeyed,
     AuditRead,
     CompactKeys,
+    KeyedRequest,
     List,
     NodeDetails,
     ReadKeys,
@@ -182,7 +182,7 @@ def names_only(request: Any, prefixes: tuple[str, ...]) -> bool:
     """Return whether every lock that a request names has one of these prefixes."""
     if type(request) is Renew:
         return all(resource.startswith(prefixes) for resource, _ in request.leases)
-    if type(request) is AcquireClaims or type(request) is AcquireKeyed:
+    if isinstance(request, AcquireClaims | KeyedRequest):
         return all(claim.resource.startswith(prefixes) for claim in request.claims)
     if type(request) is NodeDetails:
         return all(resource.startswith(prefixes) for resource in request.resources)

@@ -30,6 +30,8 @@ COUNT_EVERY_US = 10_000
 REVIEW_EVERY_US = 100_000
 OVER_QUOTA_WORK = 8
 """What a refusal costs a turn in addition, so that a flood of them uses up its sender's share."""
+CANCELS_FACTOR = 2
+"""Cancels of unknown keys may take a principal to this multiple of its quota of sessions."""
 _ACQUIRES = (r.Acquire, r.AcquireClaims, r.AcquireKeyed)
 
 
@@ -166,12 +168,11 @@ class Enforcement:
             and usage().waiters[principal] + reserved.waiters > waiters
         ):
             return WAITERS, waiters
-        if (
-            demand.sessions
-            and sessions is not None
-            and usage().sessions[principal] + reserved.sessions > sessions
-        ):
-            return SESSIONS, sessions
+        if demand.sessions and sessions is not None:
+            only_cancels = all(type(request) is r.CancelKeyed for request in demand.requests)
+            most = sessions * CANCELS_FACTOR if only_cancels else sessions
+            if usage().sessions[principal] + reserved.sessions > most:
+                return SESSIONS, sessions
         return None
 
 
@@ -220,7 +221,7 @@ def _add_other(demand: Demand, request: r.Request, table: LockTable) -> int:
     """Add a request that is not an acquire, and return the TTL that it asks for."""
     if OPERATIONS[type(request)].rated:
         demand.counted += 1
-    elif type(request) is r.OpenSession:
+    elif type(request) is r.OpenSession or _cancels_unknown_key(table, request):
         demand.sessions += 1
         demand.opens += 1
     elif type(request) is r.GrantLease:
@@ -240,6 +241,13 @@ def _add_other(demand: Demand, request: r.Request, table: LockTable) -> int:
         _, has_put = weigh(request.operation)
         demand.counted += has_put
     return 0
+
+
+def _cancels_unknown_key(table: LockTable, request: r.Request) -> bool:
+    """Return whether a cancel frees nothing, and takes room to record its key."""
+    return type(request) is r.CancelKeyed and not (
+        request.nonce in table.sessions.by_nonce or request.nonce in table.keyed.by_nonce
+    )
 
 
 def _session_ttl_ms(table: LockTable, session_id: int) -> int:

@@ -15,7 +15,7 @@ from raftlock_wire import limits
 from raftlock_wire.checks import FIELDS, GATEWAY_FIELDS, check_request
 from raftlock_wire.codec import array_header, split_array, unpack
 from raftlock_wire.errors import BadField, BadFrame
-from raftlock_wire.requests import AcquireKeyed, KeyRequest, ListWithin, Renew, Request, from_fields
+from raftlock_wire.requests import KeyedRequest, KeyRequest, ListWithin, Renew, Request, from_fields
 
 
 class Malformed(NamedTuple):
@@ -38,7 +38,7 @@ def _decoder(kinds: Sequence[type[Request]]) -> Callable[[bytes], Any]:
 
 
 _SENT = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
-_NOT_OF_CLIENTS = KeyRequest | AcquireKeyed | ListWithin
+_NOT_OF_CLIENTS = KeyRequest | KeyedRequest | ListWithin
 _decode = _decoder([kind for kind in _SENT if not issubclass(kind, _NOT_OF_CLIENTS)])
 _decode_with_keys = _decoder(_SENT)
 _KEY_CODES = frozenset(kind.code for kind in _SENT if issubclass(kind, KeyRequest))

@@ -13,7 +13,9 @@ from raftlock_wire.own import pack_own
 from raftlock_wire.requests import (
     AcquireClaims,
     AcquireKeyed,
+    CancelKeyed,
     Describe,
+    KeyedRequest,
     List,
     NodeDetails,
     Request,
@@ -29,7 +31,7 @@ RETRY_MS = 50
 AUDIT_RETRY_MS = 1_000
 
 _LOG = Route.LOG
-_WEIGHED = (AcquireClaims, AcquireKeyed, WriteKeys)
+_WEIGHED = (AcquireClaims, AcquireKeyed, CancelKeyed, WriteKeys)
 
 type Refused = list[tuple[Message, Answer]]
 """Requests that a check has refused, each with its answer."""
@@ -129,7 +131,7 @@ def weigh_request(request: Request) -> tuple[Operation, int]:
     """Return the row that applies to a request, and its weight: an acquire's names, a write's size."""
     if type(request) is WriteKeys:
         return classify_write(request)
-    names = len(request.claims) if isinstance(request, (AcquireClaims, AcquireKeyed)) else 1
+    names = len(request.claims) if isinstance(request, (AcquireClaims, KeyedRequest)) else 1
     return OPERATIONS[type(request)], names
 
 

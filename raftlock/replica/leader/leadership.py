@@ -54,12 +54,14 @@ from raftlock_wire.own import pack_own
 from raftlock_wire.requests import (
     AcquireKeyed,
     Attach,
+    CancelKeyed,
     Check,
     Describe,
     Get,
     GetSettings,
     KeepAlive,
     KeepLease,
+    KeyedRequest,
     LeaseRequest,
     List,
     ListLeases,
@@ -188,7 +190,7 @@ class Leadership:
             self.sheddable += frame.sheddable
             for session_id in frame.sessions:
                 self._touch(table, origin, session_id, receipt_us)
-            if AcquireKeyed in frame.kinds:
+            if AcquireKeyed in frame.kinds or CancelKeyed in frame.kinds:
                 self._touch_keyed(table, origin, frame, receipt_us)
         else:
             for release in frame.reservations:
@@ -230,9 +232,9 @@ class Leadership:
     def _touch_keyed(
         self, table: LockTable, origin: ClientConnection, frame: Frame, receipt_us: int
     ) -> None:
-        """Do the same for the sender's sessions that keyed acquires name by their nonces."""
+        """Do the same for the sender's sessions that keyed requests name by their nonces."""
         for request in frame.logged:
-            if type(request) is AcquireKeyed and (
+            if isinstance(request, KeyedRequest) and (
                 found := table.sessions.by_nonce.get(request.nonce)
             ):
                 session = table.session(found)

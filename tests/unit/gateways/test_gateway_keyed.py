@@ -32,6 +32,7 @@ from tests.unit.gateways.rig import (
     now_s,
     renewed,
     simulated,
+    terms,
     until,
 )
 from tests.unit.replica.kit import commands_of
@@ -292,3 +293,51 @@ def test_the_parts_of_a_nonce_do_not_run_together():
     parts = [("a", "k"), ("b", "k"), ("a", "l"), ("ak", ""), ("", "ak")]
 
     assert len({nonce_of(*one) for one in parts}) == len(parts)
+
+
+# Cancels
+
+
+@simulated
+async def test_a_cancel_ends_a_wait_at_another_gateway():
+    cluster = Cluster()
+    one, other = Gateway(cluster.node()), Gateway(cluster.node())
+    held = await one.acquire()
+    waiting = one.acquire(key="k", wait_s=60)
+    await asyncio.sleep(1)
+
+    await Gateway(cluster.node()).client.cancel(terms(wait_s=60), CALLER, "k")
+
+    with pytest.raises(errors.Cancelled):
+        await asyncio.wait_for(waiting, 1)
+    await release(one, held)
+    with pytest.raises(errors.Cancelled):
+        await other.acquire(key="k", wait_s=60)
+    await other.acquire()
+
+
+@simulated
+async def test_a_caller_cannot_cancel_the_same_key_of_another():
+    gateway = Gateway(Cluster().node())
+    lease = await gateway.acquire(key="k")
+
+    await gateway.client.cancel(terms(), Caller("eve", "192.0.2.9:1"), "k")
+
+    assert (await gateway.acquire(key="k")).token == lease.token
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        LACKS,
+        (Status.BAD_REQUEST, False, "code", "unknown"),
+        (Status.QUOTA_EXCEEDED, False, "principal_sessions", 2),
+    ],
+    ids=["before the switch", "an old node", "no room"],
+)
+@simulated
+async def test_a_cancel_that_cannot_be_recorded_yet_is_to_be_repeated(answer):
+    node = ScriptedNode(cancel_keyed=[answer])
+
+    with pytest.raises(errors.NotServed):
+        await Gateway(node).client.cancel(terms(), CALLER, "k")

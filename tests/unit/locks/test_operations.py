@@ -15,6 +15,7 @@ from raftlock_wire.requests import (
     AcquireClaims,
     AcquireKeyed,
     BeginRun,
+    CancelKeyed,
     ChangeMetadata,
     ChangeSetting,
     EndDeadlock,
@@ -73,6 +74,7 @@ def test_each_version_has_the_commands_that_it_was_released_with() -> None:
     assert VERSIONS[10].handlers.keys() ^ VERSIONS[9].handlers.keys() == {SetShards, ReplaceShard}
     assert VERSIONS[12].handlers.keys() ^ VERSIONS[11].handlers.keys() == {AcquireKeyed}
     assert VERSIONS[13].handlers.keys() ^ VERSIONS[12].handlers.keys() == {BeginRun, FinishRun}
+    assert VERSIONS[14].handlers.keys() ^ VERSIONS[13].handlers.keys() == {CancelKeyed}
     assert eighth ^ seventh == {AcquireClaims, ChangeMetadata, EndDeadlock}
 
 

@@ -137,6 +137,7 @@ REQUESTS = {
     r.LoggedRenew: lambda node: [node.lease("stays"), ("orphans/first", 1)],
     r.AcquireClaims: acquires,
     r.AcquireKeyed: keyed_acquires,
+    r.CancelKeyed: keyed_acquires,
     r.Acquire: plain_acquires,
     r.Release: lambda node: [*stale_tokens()(node), node.lease("full"), node.lease("release")],
     r.ForceRelease: lambda node: [(*node.lease("force"), "stuck", True)],

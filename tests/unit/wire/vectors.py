@@ -166,6 +166,10 @@ def link() -> list[Vector]:
     ]
     send("keyed acquires are granted, refused and queued", [ann, bob, bob], keyed)
     send("keyed acquires are repeated", [ann, bob, bob], keyed)
+    late = (Op.ACQUIRE_KEYED, 12, bytes([4]) * 16, [("order:2", 1, 1)], "me", 10_000, 0, None)
+    cancels = [(Op.CANCEL_KEYED, *one[1:]) for one in (keyed[2], keyed[0], late)]
+    send("a waiter, a grant and an unknown key are cancelled", [bob, ann, ann], cancels)
+    send("the acquire of a cancelled key arrives", [ann], [late])
     for name, payload in samples.bad_link_frames().items():
         connection = served.connect(may_link=True)
         served.ask(connection, *samples.USUAL[Op.LINK])

@@ -39,7 +39,9 @@ ALWAYS_OK = frozenset(
 SHOW_REVISION = frozenset(
     {Op.WRITE_KEYS, Op.READ_KEYS, Op.COMPACT_KEYS, Op.GRANT_LEASE, Op.REVOKE_LEASE, Op.READ_LEASE, Op.LIST_LEASES}
 )  # fmt: skip
-_NEW_COMMANDS = dict.fromkeys((Op.ACQUIRE_KEYED, Op.OPEN_SESSION), "keyed acquires")
+_NEW_COMMANDS = dict.fromkeys(
+    (Op.ACQUIRE_KEYED, Op.CANCEL_KEYED, Op.OPEN_SESSION), "keyed acquires"
+)
 UNDECIDED_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
 
 

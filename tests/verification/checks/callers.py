@@ -86,6 +86,12 @@ class CallerChecks:
         had_grant = self._asked[owner].token
         self._world.saw(f"an abandoned acquire is withdrawn {'after' if had_grant else 'before'} its grant")  # fmt: skip
 
+    def cancelled(self, owner: str) -> None:
+        """Check a keyed acquire whose cancel was confirmed."""
+        self.holds_nothing(owner, "abandoned acquires end")
+        if self._asked[owner].serving:
+            self._world.saw("a key is cancelled while its request is in progress")
+
     def left_late(self, owner: str) -> None:
         """Record a hang-up that came after the outcome. A grant is then released, or expires."""
         if self._left(owner):

@@ -145,7 +145,7 @@ class ExpiryChecks:
                 for lease in filter(None, [state.keys.leases.get(request[2]) for state in states]):
                     if lease.principal == principal:
                         leadership.renewed_us[lease.token] = receipt_us
-            elif request[0] == Op.ACQUIRE_KEYED:
+            elif request[0] in (Op.ACQUIRE_KEYED, Op.CANCEL_KEYED):
                 for session in filter(None, [state.session_of(request[2]) for state in states]):
                     leadership.renewed_us[-session] = receipt_us
             elif request[0] in SESSION_OPS and (attached is None or request[2] in attached):

@@ -12,7 +12,7 @@ from raftlock.locks import Applied, LockTable, listing
 from raftlock.locks.state_machine import Group
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
-from raftlock_wire.requests import KeyRequest
+from raftlock_wire.requests import KeyedRequest, KeyRequest
 from raftlock_wire.status import Status
 from tests.verification.checks.invariants import Violation
 from tests.verification.model import Answer, Model, Request, State
@@ -57,7 +57,9 @@ class ModelChecks:
                 is_about_keys = isinstance(typed_request, KeyRequest)
                 request = plain(typed_request) if is_about_keys else typed_request.fields()
                 answer = plain(typed_answer)
-                session = request[0] == Op.ACQUIRE_KEYED and model.state.session_of(request[2])
+                session = isinstance(typed_request, KeyedRequest) and model.state.session_of(
+                    typed_request.nonce
+                )
                 expected = model.command(request, principal, address)
                 if request[0] == Op.LOGGED_RENEW:
                     self.renewals[request[2], request[3]].append((self.index, expected))

@@ -67,6 +67,7 @@ class Model(KeyCommands):
             Op.ACQUIRE_CLAIMS: self._acquire_claims,
             Op.ACQUIRE_KEYED: self._acquire_keyed,
             Op.CANCEL: self._cancel,
+            Op.CANCEL_KEYED: self._cancel_keyed,
             Op.CHANGE_TTL: self._change_ttl,
             Op.CHANGE_METADATA: self._change_metadata,
             Op.RELEASE: self._release,
@@ -388,7 +389,7 @@ class Model(KeyCommands):
 
     def _keyed_answer(self, known: Keyed, *repeated: bool) -> Answer:
         if known.status is not Status.OK:
-            count = (0,) if known.status is Status.HELD else ()
+            count = (0,) if known.status in (Status.HELD, Status.CANCELLED) else ()
             return (known.status, True, *count, *known.detail)
         name = known.acquire.resource
         if grant := self.state.held(name, *known.detail):
@@ -430,6 +431,37 @@ class Model(KeyCommands):
                 self._end(grant, Transition.CANCELLED)
             self._record(known.acquire._replace(holding=()), Status.CANCELLED)
         return (Status.CANCELLED, True, self.state.sessions[session_id].events, withdrawn, token)
+
+    def _cancel_keyed(self, nonce: bytes, *asked: Any) -> Answer:
+        acquire = self._new_acquire(0, 0, 1, *asked)
+        if session_id := self.state.session_of(nonce):
+            return self._cancel_keyed_in_session(session_id, acquire)
+        known, limit, withdrawn = self.state.keyed.get(nonce), self._size_limit, (0, 0)
+        if known is None and limit and self.size >= limit + limit // 16:
+            return (Status.OVERLOADED, False, ANY, "table_size")
+        if known and known.acquire.principal != self._principal:
+            return FORBIDDEN
+        page = self._open_page()
+        if known and known.acquire.content != acquire.content:
+            self.state.keyed[nonce] = known._replace(page=page)
+            return (Status.BAD_REQUEST, True, "n", ANY)
+        was_granted = known and known.status is Status.OK
+        if known and was_granted and (grant := self.state.held(acquire.resource, *known.detail)):
+            withdrawn = 2, grant.token
+            self._end(grant, Transition.CANCELLED)
+        self.state.keyed[nonce] = Keyed(acquire, Status.CANCELLED, (), page)
+        return (Status.CANCELLED, True, 0, *withdrawn)
+
+    def _cancel_keyed_in_session(self, session_id: int, acquire: Acquire) -> Answer:
+        session, known = self.state.sessions[session_id], self._slots.get((session_id, 0))
+        if session.principal != self._principal:
+            return FORBIDDEN
+        self.state.sessions[session_id] = session = session._replace(rev=self._index)
+        if known and known.acquire and known.acquire.content != acquire.content:
+            return (Status.BAD_REQUEST, True, "n", ANY)
+        if known and self.state.waiter(session_id, 0, known.n):
+            self.state.sessions[session_id] = session._replace(events=session.events + 1)
+        return self._cancel(session_id, 0, 1)
 
     def _wait_timeout(self, session_id: int, slot: int, n: int) -> None:
         if waiter := self.state.waiter(session_id, slot, n):

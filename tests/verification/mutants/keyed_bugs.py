@@ -46,6 +46,16 @@ BUGS = (
         directed=f"{_TABLE}a_key_of_another_principal_is_forbidden",
     ),
     Mutant(
+        name="a cancel of an unknown key that is not remembered",
+        breaks="a delayed acquire is granted to a caller that has left (R3)",
+        edits=(Edit(f"{_COMMAND}:cancel_keyed", "state.keyed.add(request.nonce, outcome, state.stamp_us)", "pass"),),
+    ),
+    Mutant(
+        name="a keyed cancel that leaves the grant",
+        breaks="a lock stays with a caller that has left (R3)",
+        edits=(Edit(f"{_COMMAND}:cancel_keyed", "recorded.status is _OK", "False"),),
+    ),
+    Mutant(
         name="a key whose session is ignored",
         breaks="a key that was used before the upgrade acquires again (R10)",
         edits=(Edit(f"{_COMMAND}:acquire_keyed", "state.sessions.by_nonce.get(request.nonce)", "0"),),

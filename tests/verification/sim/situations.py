@@ -166,6 +166,9 @@ SITUATIONS: tuple[str, ...] = (
     "a repeated key gets its recorded grant",
     "a repeated key finds its grant over",
     "a key that was forgotten is granted again",
+    "a key is cancelled while its request is in progress",
+    "a keyed cancel finds its session",
+    "a keyed cancel overtakes its acquire",
     # Requests
     "a cancel overtakes its acquire",
     "a cancel releases a grant",

@@ -46,6 +46,10 @@ def before_command(table: State, request: Request) -> Iterator[str]:
             session = table.session(table.sessions.by_nonce.get(request.nonce) or 0)
             if session is not None and session.ttl_ms != limits.KEYED_TTL_MS:
                 yield "a key that began in two steps goes on in one"
+        case requests.CancelKeyed() if request.nonce in table.sessions.by_nonce:
+            yield "a keyed cancel finds its session"
+        case requests.CancelKeyed() if request.nonce not in table.keyed.by_nonce:
+            yield "a keyed cancel overtakes its acquire"
         case requests.SweepResource() if request.resource in table.queues.pending_handoff:
             yield "a resource has more dead waiters than one command passes over"
         case _ if type(request) in _FOR_THE_AUDIT:

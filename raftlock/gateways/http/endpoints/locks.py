@@ -42,6 +42,7 @@ class LockHandlers:
     def add_to(self, routes: Routes) -> None:
         """Add the routes."""
         routes.add(POST, f"{PREFIX}/acquire", self.acquire)
+        routes.add(POST, f"{PREFIX}/cancel", self.cancel)
         routes.add(POST, f"{PREFIX}/renew", self.renew)
         routes.add(POST, f"{PREFIX}/release", self.release)
         routes.add(POST, f"{PREFIX}/renew-many", self.renew_many)
@@ -87,6 +88,15 @@ class LockHandlers:
         except callers.InvalidCredentials as error:
             is_expiring = caller.expires_s - time.time() < 2 * TOKEN_MARGIN_S
             raise Problem("unauthenticated", TOKEN_ENDS if is_expiring else error.why) from None
+
+    async def cancel(self, request: Request) -> Response:
+        """POST …/cancel."""
+        wanted = bodies.acquire_order(await read(request))
+        key = bodies.idempotency_key(request.header(b"idempotency-key"))
+        if key is None:
+            raise bad_field("Idempotency-Key", "it is missing", "the key of the acquire to cancel")
+        await self._router.of(wanted.resource).cancel(wanted, await caller_of(request), key)
+        return answer({"success": True})
 
     async def renew(self, request: Request) -> Response:
         """POST …/renew."""

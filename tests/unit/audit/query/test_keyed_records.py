@@ -49,3 +49,22 @@ def test_history_and_report_follow_keyed_grants_repeats_refusals_and_waits():
     tally = Tally()
     tally.add(rows)
     assert (tally.uses["r"].refused, tally.uses["r"].queued) == (1, 2)
+
+
+def test_a_cancel_shows_what_it_ended_and_why():
+    story = Story()
+    for key in (b"a", b"b"):
+        keyed(story, key, WRITE, wait_ms=9_000)
+    rows = [
+        row
+        for key in (b"b", b"a")
+        for row in story.do(Op.CANCEL_KEYED, key * 16, (WRITE,), "me", 5_000, 9_000, None)
+    ]
+
+    assert columns(rows, "operation", "resource", "owner", "reason") == [
+        ("cancel", "r", "me", None),
+        ("wait_end", "r", "me", "it was cancelled"),
+        ("cancel", "r", "me", None),
+        ("end", "r", "me", "it was cancelled"),
+    ]
+    assert len(story.history("r")) == 2

@@ -207,3 +207,40 @@ def test_outcomes_are_freed_in_slices_with_their_table(log):
         part.clear()
 
     assert [len(page.stored) for page in pages] + list(log.table.keyed.by_nonce) == [0, 0, 0]
+
+
+# Cancels
+
+
+def cancel(log, *args, principal="", **terms):
+    _, *fields = request(*args, **terms)
+    return log.entry((principal, "host", (Op.CANCEL_KEYED, *fields)))[0][0][1:]
+
+
+def test_a_cancel_that_overtakes_its_acquire_leaves_it_no_effect(log):
+    assert cancel(log) == (Status.CANCELLED, True, 0, 0, 0)
+    after(log, 59 * S)
+
+    assert (ask(log), log.counts) == ((Status.CANCELLED, True, 0), (0, 0, 0))
+
+
+def test_a_cancel_ends_its_keys_grant_and_never_a_later_one(log):
+    ask(log, 1)
+    assert cancel(log, 1) == (Status.CANCELLED, True, 0, 2, 1_001)
+    ask(log, 2)
+    log.release("r", 1_002)
+    ask(log, 3)
+
+    assert cancel(log, 1) == cancel(log, 2) == (Status.CANCELLED, True, 0, 0, 0)
+    assert (ask(log, 1)[0], log.table.lookup("r").token) == (Status.CANCELLED, 1_003)
+
+
+@pytest.mark.parametrize("wait_ms", [0, 1_000])
+def test_a_cancel_by_another_principal_or_with_other_fields_withdraws_nothing(log, wait_ms):
+    ask(log, 1, wait_ms=wait_ms)
+    ask(log, 2, wait_ms=wait_ms)
+    key, before = 2 if wait_ms else 1, log.counts
+
+    assert cancel(log, key, wait_ms=wait_ms, principal="eve")[0] == Status.FORBIDDEN
+    assert cancel(log, key, wait_ms=wait_ms, owner="bob")[:3] == (Status.BAD_REQUEST, True, "n")
+    assert log.counts == before

@@ -174,3 +174,17 @@ def test_keys_count_as_sessions_and_a_repeat_is_never_refused():
     limit(nodes, sessions=3)
     assert ann.ask(4, "other") == over(quotas.SESSIONS, 3)
     assert Gateway(nodes, principal="bob").ask(5, "other")[0] == Status.OK
+
+
+def test_a_principal_at_its_quota_can_cancel_and_unknown_keys_take_bounded_room():
+    nodes = cluster(1)
+    limit(nodes, sessions=2, locks=1)
+    ann = Gateway(nodes)
+
+    def cancel(key):
+        return nodes.ask(ann.conn, (Op.CANCEL_KEYED, *request(key)[1:]))[1:]
+
+    ann.ask(1)
+    assert [cancel(key)[0] for key in (2, 3, 4)] == [Status.CANCELLED] * 3
+    assert cancel(5) == over(quotas.SESSIONS, 2)
+    assert cancel(1)[:4] == (Status.CANCELLED, True, 0, 2)

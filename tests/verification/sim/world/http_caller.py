@@ -1,10 +1,11 @@
-"""A simulated HTTP client. It acquires, renews and releases through any gateway, hangs up, and repeats keys."""
+"""A simulated HTTP client. It acquires, renews and releases through any gateway, hangs up, and repeats and cancels keys."""
 
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count
+from typing import Any
 
 from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.gateways.callers import Caller
@@ -21,6 +22,7 @@ from tests.verification.sim.world.world import World
 
 TTLS_MS = (300, 1_000, 1_000, 2_000, 3_000)
 HANG_UP_CHANCE = 0.25
+CANCEL_CHANCE = 0.3
 PATIENCE_S = (0.001, 0.005, 0.05, 0.7)
 """The ranges of the time after which a caller hangs up or repeats its key."""
 REQUESTS_PER_KEY_MAX = 4
@@ -95,6 +97,9 @@ class HttpCaller:
     async def _acquire_keyed(self, terms: Terms) -> Lease | None:
         """Repeat the key after a failure, or after a while. The earlier request may go on or be hung up."""
         rng, requests, lease = self._rng, [], None
+        if rng.random() < CANCEL_CHANCE:
+            await self._acquire_and_cancel(terms)
+            return None
         for _ in range(rng.randint(1, REQUESTS_PER_KEY_MAX)):
             requests.append(request := self._request(terms, key=terms.owner))
             await asyncio.wait([request], timeout=rng.choice((None, self._patience_s())))
@@ -115,6 +120,28 @@ class HttpCaller:
         for request in requests:
             request.cancel()
         return lease
+
+    async def _acquire_and_cancel(self, terms: Terms) -> None:
+        """Send requests and cancels of one key in any order. They overlap, and no grant is used (R3)."""
+        rng, calls = self._rng, []
+        sends: list[Callable[[], asyncio.Future[Any]]]
+        sends = [partial(self._request, terms, terms.owner), partial(self._cancel, terms)]
+        for send in sends[:: rng.choice((1, 1, -1))] + rng.choices(sends, k=rng.randrange(3)):
+            calls.append(send())
+            await asyncio.sleep(self._patience_s())
+        await asyncio.wait(calls, timeout=1)
+        for call in calls:
+            call.cancel()
+
+    def _cancel(self, terms: Terms) -> asyncio.Future[None]:
+        gateway, caller = self._connect()
+        self._note(f"asks c{gateway.number} to cancel {terms.owner} from {caller.address}")
+
+        async def cancel(worker: Worker) -> None:
+            await worker.shard.cancel(terms, caller, terms.owner)
+            self._checks.cancelled(terms.owner)
+
+        return gateway.call(cancel)
 
     def _request(self, terms: Terms, key: str | None) -> asyncio.Future[Lease]:
         gateway, caller = self._connect()
