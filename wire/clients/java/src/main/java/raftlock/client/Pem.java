@@ -1,18 +1,20 @@
 package raftlock.client;
 
 import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyFactory;
 import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.PublicKey;
+import java.security.Signature;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Base64;
 import java.util.List;
 import java.util.regex.Pattern;
@@ -22,6 +24,10 @@ import javax.net.ssl.TrustManagerFactory;
 
 /** TLS from PEM files. */
 final class Pem {
+  private static final int SEQUENCE = 0x30;
+  private static final int OCTET_STRING = 0x04;
+  private static final byte[] VERSION_0 = {2, 1, 0};
+
   private Pem() {}
 
   /** Trusts only {@code ca}. The client's {@code certificate} and {@code key} may both be null. */
@@ -61,12 +67,36 @@ final class Pem {
       // The JDK reads only PKCS #8, which is an older key wrapped with the algorithm that its public key names.
       byte[] info = publicKey.getEncoded();
       int at = info[1] < 0 ? 2 + (info[1] & 0x7f) : 2;
-      int algorithmSize = 2 + info[at + 1];
-      var wrapped = ByteBuffer.allocate(11 + algorithmSize + der.length);
-      wrapped.putShort((short) 0x3082).putShort((short) (wrapped.capacity() - 4)).put(new byte[] {2, 1, 0});
-      der = wrapped.put(info, at, algorithmSize).putShort((short) 0x0482).putShort((short) der.length).put(der).array();
+      byte[] algorithm = Arrays.copyOfRange(info, at, at + 2 + info[at + 1]);
+      der = encode(SEQUENCE, VERSION_0, algorithm, encode(OCTET_STRING, der));
     }
-    return KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(new PKCS8EncodedKeySpec(der));
+    PrivateKey key = KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(new PKCS8EncodedKeySpec(der));
+    if (!isPair(key, publicKey)) throw new IllegalArgumentException(file + " does not belong to the certificate");
+    return key;
+  }
+
+  /** Returns a DER element of less than 64 KiB. */
+  private static byte[] encode(int tag, byte[]... parts) {
+    int size = Arrays.stream(parts).mapToInt(part -> part.length).sum();
+    var out = new ByteArrayOutputStream();
+    out.write(tag);
+    if (size > 0x7f) out.write(size > 0xff ? 0x82 : 0x81);
+    if (size > 0xff) out.write(size >> 8);
+    out.write(size);
+    for (byte[] part : parts) out.writeBytes(part);
+    return out.toByteArray();
+  }
+
+  private static boolean isPair(PrivateKey key, PublicKey publicKey) throws GeneralSecurityException {
+    var signature = Signature.getInstance(switch (key.getAlgorithm()) {
+      case "RSA", "RSASSA-PSS" -> "SHA256withRSA";
+      case "EC" -> "SHA256withECDSA";
+      default -> key.getAlgorithm();
+    });
+    signature.initSign(key);
+    byte[] signed = signature.sign();
+    signature.initVerify(publicKey);
+    return signature.verify(signed);
   }
 
   private static List<byte[]> blocks(Path file, String label) {

@@ -40,8 +40,9 @@ final class Renewer {
   }
 
   void add(FencedLock lock, long sent) {
-    plans.put(lock, new Plan(sent + lock.lease.ttlNs / 3, ANSWERED));
-    if (lock.lease.ttlNs < 10 * TICK_NS || lock.remaining().toNanos() < lock.lease.ttlNs / 2) LockSupport.unpark(thread);
+    long due = sent + lock.lease.ttlNs / 3;
+    plans.put(lock, new Plan(due, ANSWERED));
+    if (due - LeaseClock.SYSTEM.now() < TICK_NS) LockSupport.unpark(thread);
   }
 
   void remove(FencedLock lock) {
