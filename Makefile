@@ -169,10 +169,10 @@ docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml
 	@echo "built; read it with: python3 -m http.server --bind 127.0.0.1 --directory .site 8000"
 
-dist: $(STAMP) $(BIN)/helm ## Build the wheel, the sdist, the npm package and the Helm chart, into dist/
+dist: $(STAMP) $(BIN)/helm $(JDK)/.set-up ## Build the packages for Python, Node.js, Go, Java and Helm, into dist/
 	@$(BIN)/python -m deploy.release
 
-dist-test: dist ## Install each of them outside the checkout, and take a lock with it
+dist-test: dist $(BIN)/go ## Install each of them outside the checkout, and take a lock with it
 	@$(BIN)/pytest --quiet $(PACKAGES)
 
 DEPLOY = $(PYTHON) -m deploy.$(1)

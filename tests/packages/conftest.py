@@ -34,5 +34,5 @@ def node(server, tmp_path_factory):
 
 @pytest.fixture
 def endpoints(node):
-    """The variable that points a client at the node."""
-    return {"RAFTLOCK_ENDPOINTS": node["endpoints"][0]}
+    """The variables that point a client at the node."""
+    return {"RAFTLOCK_ENDPOINTS": node["endpoints"][0], "RAFTLOCK_HTTP_ENDPOINTS": node["http"][0]}

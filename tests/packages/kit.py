@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import zipfile
 from pathlib import Path
 
 from deploy.engine import ROOT
@@ -16,6 +17,10 @@ VERSION = release_version(ROOT)
 WHEEL = ROOT / f"dist/raftlock-{VERSION}-py3-none-any.whl"
 SDIST = ROOT / f"dist/raftlock-{VERSION}.tar.gz"
 NPM_TARBALL = ROOT / f"dist/raftlock-client-{VERSION}.tgz"
+GO_ARCHIVE = ROOT / f"dist/raftlock-go-{VERSION}.zip"
+JAR = ROOT / f"dist/raftlock-client-{VERSION}.jar"
+SOURCES_JAR = ROOT / f"dist/raftlock-client-{VERSION}-sources.jar"
+POM = ROOT / f"dist/raftlock-client-{VERSION}.pom"
 CHART_ARCHIVE = ROOT / f"dist/raftlock-{VERSION}.tgz"
 THIS_PYTHON = "{}.{}".format(*sys.version_info)
 HOLDING = re.compile(r"holding token \d+\n")
@@ -63,6 +68,12 @@ def files_of_tar(path):
             for member in archive
             if member.isfile()
         }
+
+
+def files_of_zip(path):
+    """Return an archive's files by their names."""
+    with zipfile.ZipFile(path) as archive:
+        return {name: archive.read(name) for name in archive.namelist()}
 
 
 def tracked(folder):

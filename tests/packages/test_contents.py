@@ -2,21 +2,32 @@
 
 import json
 import re
-import zipfile
 
 import pytest
 import yaml
 from packaging.metadata import Metadata
 
 from deploy.engine import ROOT
-from deploy.release import CHART, NPM_PACKAGE
+from deploy.release import (
+    CHART,
+    GO_MODULE,
+    JAVA_LIBRARY,
+    NPM_PACKAGE,
+    build_java,
+    copy_tracked_files,
+)
 from tests.packages.kit import (
     CHART_ARCHIVE,
+    GO_ARCHIVE,
+    JAR,
     NPM_TARBALL,
+    POM,
     SDIST,
+    SOURCES_JAR,
     VERSION,
     WHEEL,
     files_of_tar,
+    files_of_zip,
     tracked,
 )
 
@@ -29,8 +40,7 @@ RELATIVE_LINK = re.compile(
 
 @pytest.fixture(scope="module")
 def wheel():
-    with zipfile.ZipFile(WHEEL) as archive:
-        return {name: archive.read(name) for name in archive.namelist()}
+    return files_of_zip(WHEEL)
 
 
 def test_the_wheel_has_the_code_with_its_templates_and_static_files(wheel):
@@ -75,6 +85,33 @@ def test_the_npm_package_has_the_code_and_types_and_may_be_published():
     )
     assert "private" not in package
     assert RELATIVE_LINK.findall(files["README.md"].decode()) == []
+
+
+def test_the_go_archive_has_the_module():
+    names = {*tracked(GO_MODULE), "LICENSE"}
+
+    assert set(files_of_zip(GO_ARCHIVE)) == {f"{GO_ARCHIVE.stem}/{name}" for name in names}
+
+
+def test_the_jars_have_the_library_without_its_tests():
+    jar, sources = files_of_zip(JAR), files_of_zip(SOURCES_JAR)
+    about, code = (
+        {"META-INF/MANIFEST.MF", "META-INF/LICENSE"},
+        tracked(f"{JAVA_LIBRARY}/src/main/java"),
+    )
+
+    assert set(sources) == about | code
+    assert {re.sub(r"(\$.*)?\.class$", ".java", name) for name in jar} == about | code
+    assert jar["META-INF/LICENSE"] == LICENCE
+
+
+def test_another_build_of_the_jars_gives_the_same_bytes(tmp_path):
+    copy_tracked_files(ROOT, tmp_path / "source")
+
+    build_java(tmp_path / "source", tmp_path, VERSION)
+
+    for package in (JAR, SOURCES_JAR, POM):
+        assert (tmp_path / package.name).read_bytes() == package.read_bytes()
 
 
 def test_the_chart_has_its_files():

@@ -5,9 +5,22 @@ import shutil
 import pytest
 
 from deploy.engine import ROOT
-from deploy.release import CHART, NPM_PACKAGE, CannotBuild, copy_tracked_files, release_version, run
+from deploy.release import (
+    CHART,
+    JAVA_LIBRARY,
+    NPM_PACKAGE,
+    CannotBuild,
+    copy_tracked_files,
+    release_version,
+    run,
+)
 
-OTHERS = (f"{NPM_PACKAGE}/package.json", f"{NPM_PACKAGE}/package-lock.json", f"{CHART}/Chart.yaml")
+OTHERS = (
+    f"{NPM_PACKAGE}/package.json",
+    f"{NPM_PACKAGE}/package-lock.json",
+    f"{JAVA_LIBRARY}/pom.xml",
+    f"{CHART}/Chart.yaml",
+)
 
 
 def manifests_with(folder, changed, version):
