@@ -12,7 +12,7 @@ SHIP_STAMP := $(VENV)/.set-up-to-ship
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd toolchains conformance go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd toolchains conformance go-test go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -127,6 +127,11 @@ toolchains: $(BIN)/go $(JDK)/.set-up ## Put the current Go and JDK into .venv (n
 
 conformance: $(STAMP) $(BIN)/go ## Run the same scenarios with the clients for Python, JavaScript, Go and Java
 	@$(BIN)/pytest --quiet $(CONFORMANCE) $(PYTEST_FLAGS)
+
+go-test: $(BIN)/go ## Check the Go client: gofmt, go vet, and its tests under the race detector (needs gcc)
+	@unformatted=$$($(BIN)/gofmt -d wire/clients/go bench tests 2>&1); [ -z "$$unformatted" ] || { echo "$$unformatted"; exit 1; }
+	@$(BIN)/go -C wire/clients/go vet ./...
+	@$(BIN)/go -C wire/clients/go test -race ./...
 
 # A `go` command that finds etcd's client.
 GO := $(VENV)/go/go
