@@ -72,6 +72,7 @@ nav:
   - Take locks:
       - Python: python.md
       - JavaScript: javascript.md
+      - Go: go.md
       - Java: java.md
       - Command line: cli.md
       - HTTP: http.md
