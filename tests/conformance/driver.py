@@ -43,6 +43,7 @@ A command that fails is answered with a `message` and one of these as `error`:
     unavailable  No node took the request.
     other        Anything else.
 
+Only a native driver gets a `ttl_ms` of 0, which binds the lock to a session that lasts at least 10 s.
 Fields that are not listed here are ignored, and a field that is null may be left out.
 """
 

@@ -356,7 +356,10 @@ def failover(s: Stage):
     lock = ann.acquire(s.x, ttl=30)
     waiter = ann.begin(s.x, ttl=30, wait=LONG_S)
     s.until_waiters(s.x, 1)
+    other = f"other/{s.y}"
+    in_session = ann.acquire(other, ttl=0 if s.driver.protocol == "native" else 30)
     with s.leader_killed():
+        assert (ann.check(other, in_session.token), in_session.held()) == (True, True)
         assert (ann.check(s.x, lock.token), lock.held()) == (True, True)
         lock.release()
         assert waiter.token > lock.token

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from raftlock.client import AsyncClient, Lock, LockLost, NotAcquired
-from raftlock.client.async_client import client_now_us, fetch_status
+from raftlock.client import AsyncClient, Lock, LockLost
+from raftlock.client.async_client import fetch_status
 from raftlock.client.core.acquire import AcquireResult
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -19,27 +19,6 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cluster")]
 
 HOUR_S = 3_600.0
 """For what must not run out while a test is at work."""
-
-
-@pytest.mark.smoke
-async def test_a_lock_excludes_and_its_tokens_grow(empty: Cluster) -> None:
-    """One holder at a time; who is refused learns who holds; each grant has a larger token."""
-    async with (
-        AsyncClient(empty.endpoints, owner="a") as a,
-        AsyncClient(empty.endpoints, owner="b") as b,
-    ):
-        async with a.lock("demo", ttl=10) as first:
-            refused = await b.try_acquire("demo")
-            with pytest.raises(NotAcquired, match="'a'"):
-                async with b.lock("demo"):
-                    pass
-            assert await b.check("demo", first.token)
-        second = await b.acquire("demo")
-
-        assert isinstance(refused, AcquireResult)
-        assert (refused.holder, refused.holder_token) == ("a", first.token)
-        assert second is not None
-        assert second.token > first.token
 
 
 @pytest.mark.smoke
@@ -66,24 +45,6 @@ async def test_a_release_serves_waiters_in_order(empty: Cluster) -> None:
         await asyncio.gather(*tasks)
 
         assert order == list(range(300))
-
-
-async def test_a_cancelled_acquire_leaves_nothing(empty: Cluster) -> None:
-    """An acquire whose caller left is withdrawn: no waiter, no lock."""
-    async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
-        held = await a.acquire("orphan", ttl=30)
-        assert held is not None
-        waiting = asyncio.create_task(b.acquire("orphan", wait=HOUR_S))
-        while (info := await a.get("orphan")) is not None and not info.waiters:
-            await asyncio.sleep(0.01)
-        waiting.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await waiting
-        while (info := await a.get("orphan")) is not None and info.waiters:
-            await asyncio.sleep(0.01)
-        await held.release()
-
-        assert await a.get("orphan") is None
 
 
 @pytest.mark.smoke
@@ -143,24 +104,6 @@ async def test_a_retry_on_another_node_gives_the_same_token(cluster: Cluster) ->
 
     assert (attached[0], again) == (Status.OK, granted)
     assert renewed[2][0][0] == Status.OK
-
-
-async def test_a_client_retries_on_another_node_by_itself(cluster: Cluster) -> None:
-    """An acquire that is under way when the leader dies ends as one grant, counted from its first attempt."""
-    async with AsyncClient(cluster.endpoints) as client:
-        await client.acquire("warm")
-        leader = await cluster.leader()
-        cluster.signal(leader, signal.SIGSTOP)
-        began_us = client_now_us()
-        acquiring = asyncio.create_task(client.acquire("under-way", ttl=30))
-        await asyncio.sleep(0.05)
-        cluster.kill(leader)
-        lock = await acquiring
-
-        assert lock is not None
-        assert await client.check("under-way", lock.token)
-        # Before its first renewal is answered a deadline counts from the first attempt; after it, from that renewal.
-        assert began_us < client.deadline_us(lock.handle) < client_now_us() + 30_000_000
 
 
 @pytest.mark.smoke

@@ -122,19 +122,6 @@ def test_a_waiter_is_served_when_the_holder_leaves(empty: Cluster) -> None:
         assert got[0].token > held.token
 
 
-def test_client_fails_over_to_another_node(cluster: Cluster) -> None:
-    """kill -9 of the leader: locks stay held under their tokens, and calls under way are answered by another node."""
-    with Client(cluster.endpoints) as client:
-        lock = client.acquire("r", ttl=30)
-        assert lock is not None
-        cluster.kill(asyncio.run(cluster.leader()))
-        after = client.acquire("after", ttl=10)
-
-        assert after is not None
-        assert (client.check("r", lock.token), lock.held) == (True, True)
-        assert after.token > lock.token
-
-
 @pytest.mark.smoke
 def test_a_stopped_cluster_loses_the_lock_by_its_deadline(cluster: Cluster) -> None:
     """All nodes stopped: the lock is lost though its thread only waits, and not before the nodes could have ended it."""

@@ -47,7 +47,7 @@ async def lead(call, campaign):
 async def execute(command):
     call, name = command["id"], command.get("name")
     client, lock = made.get(command.get("client")), made.get(command.get("lock"))
-    ttl = command.get("ttl_ms", 0) / 1_000
+    ttl = command.get("ttl_ms", 0) / 1_000 or None
     match command["op"]:
         case "connect":
             timeout = command["timeout_ms"] / 1_000

@@ -1,22 +1,14 @@
-/**
- * The client against real nodes. RAFTLOCK_ENDPOINTS names them; RAFTLOCK_MAY_KILL=1 allows to stop
- * and kill them
- * (tests/e2e/test_javascript.py starts a cluster for that).
- */
+/** The client against real nodes, which RAFTLOCK_ENDPOINTS names. See also tests/conformance. */
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, test } from "node:test";
-import { Client, Clock, LockLost, NotAcquired, OutcomeUnknown, Unavailable } from "../src/index.js";
+import { Client, Clock, LockLost, NotAcquired } from "../src/index.js";
 import { Connection } from "../src/net/connection.js";
 import { Op, Status } from "../src/wire/protocol.js";
-// Imported, so that its tests have finished before those below stop and kill the nodes.
-import "./live-primitives.js";
 
 const endpoints = process.env.RAFTLOCK_ENDPOINTS?.split(",");
 const skip = endpoints ? false : "RAFTLOCK_ENDPOINTS names no cluster";
-const skipKill =
-  skip || (process.env.RAFTLOCK_MAY_KILL === "1" ? false : "RAFTLOCK_MAY_KILL=1 is needed");
 const clock = new Clock();
 /** A ttl that a test waits for: longer than a busy machine stalls between two renewals. */
 const RENEWED_MS = 6_000;
@@ -53,26 +45,6 @@ async function asked(connection, op, fields) {
     const answer = await connection.request(op, fields, 5_000);
     if (answer?.final) return answer;
     assert.equal(connection.closed, false);
-    await clock.sleep(20);
-  }
-}
-
-/** How each node says that it is. */
-async function statuses() {
-  return Promise.all(
-    endpoints.map(async (address) => {
-      const connection = await connect(address);
-      const { values } = await asked(connection, Op.NODE_STATUS, []);
-      connection.close("done");
-      return { address, ...values };
-    }),
-  );
-}
-
-async function leader() {
-  for (;;) {
-    const found = (await statuses()).find((node) => node.role === "leader" && node.healthy);
-    if (found) return found;
     await clock.sleep(20);
   }
 }
@@ -137,38 +109,6 @@ for (const [ttl, where] of [
     );
   });
 }
-
-test("an expired wait ends with 'timeout' and leaves no waiter", { skip }, async () => {
-  const name = fresh();
-  const held = await a.acquire(name);
-  const refused = await b.acquire(name, { wait: 100 }).catch((error) => error);
-  const info = await a.get(name);
-  await held.release();
-
-  assert.deepEqual([refused.reason, info.waiters], ["timeout", 0]);
-  assert.equal(await a.get(name), null);
-});
-
-test(
-  "a wait that is cancelled rejects with the signal's reason and leaves nothing",
-  { skip },
-  async () => {
-    const name = fresh();
-    const held = await a.acquire(name);
-    const caller = new AbortController();
-    const waiting = b
-      .acquire(name, { wait: 60_000, signal: caller.signal })
-      .catch((error) => error);
-    await waiters(name, 1);
-    caller.abort(new Error("no longer needed"));
-    const refused = await waiting;
-    const info = await a.get(name);
-    await held.release();
-
-    assert.deepEqual([refused.message, info.waiters], ["no longer needed", 0]);
-    assert.equal(await a.get(name), null);
-  },
-);
 
 test("the same key sent again over another node gives the same token", { skip }, async () => {
   const nonce = new Uint8Array(Buffer.from(randomUUID().replaceAll("-", ""), "hex"));
@@ -277,91 +217,3 @@ test("a list goes page by page, in the order of the names", { skip }, async () =
     names.map((name) => [name, "a"]),
   );
 });
-
-test(
-  "with every node stopped a lock is lost at its deadline, and never after it",
-  { skip: skipKill },
-  async () => {
-    const nodes = await statuses();
-    const name = fresh();
-    const client = new Client({ endpoints, timeout: 1_000 });
-    const own = await client.acquire(name, { ttl: 3_000 });
-    const lost = new Promise((resolve) =>
-      own.signal.addEventListener("abort", () => resolve(clock.now())),
-    );
-    try {
-      for (const { pid } of nodes) process.kill(pid, "SIGSTOP");
-      const deadline = clock.now() + own.remaining;
-      const at = await lost;
-
-      assert.ok(at >= deadline - 1, `lost at ${at}, before ${deadline}`);
-      assert.deepEqual([own.held, own.lost, own.remaining], [false, true, 0]);
-      assert.match(own.signal.reason.message, /its deadline passed/);
-      const refused = await client.acquire(fresh()).catch((error) => error);
-      // Whether an attempt was sent depends on which connection was left for its silence first.
-      assert.ok(
-        refused instanceof OutcomeUnknown || refused instanceof Unavailable,
-        String(refused),
-      );
-    } finally {
-      for (const { pid } of nodes) process.kill(pid, "SIGCONT");
-      await client.close();
-    }
-    const next = await b.acquire(name, { wait: 30_000 });
-    await next.release();
-
-    assert.ok(next.token > own.token);
-  },
-);
-
-test(
-  "kill -9 of the leader: a held lock stays held, a waiter gets it, and a watch misses nothing",
-  { skip: skipKill },
-  async () => {
-    const name = fresh();
-    await using observer = new Client({ endpoints: [(await leader()).address] });
-    const watch = observer.watch(name);
-    const start = [(await watch.next()).value.kind, (await watch.next()).value.kind];
-    const { pid, address } = await leader();
-    // The watch must be on the node that dies, and the leader may have changed since it opened.
-    const { cluster } = observer.router.first.feeds;
-    const pending = watch.next();
-    while (cluster.current?.address !== address) {
-      cluster.current?.close("not the leader");
-      await clock.sleep(50);
-    }
-    const [own, inSession] = [
-      await a.acquire(name, { ttl: 30_000 }),
-      await a.acquire(`${name}:s`, { ttl: 0 }),
-    ];
-    const waiting = b.acquire(name, { ttl: 30_000, wait: 60_000 });
-    await waiters(name, 1);
-    process.kill(pid, "SIGKILL");
-    const checks = [await own.check(), await inSession.check(), own.held, inSession.held];
-    await own.release();
-    const next = await waiting;
-
-    assert.deepEqual(checks, [true, true, true, true]);
-    assert.ok(next.token > own.token);
-    assert.notEqual(b.router.first.cluster.current.address, address);
-    await Promise.all([next.release(), inSession.release()]);
-    const changes = [(await pending).value];
-    for await (const change of watch) {
-      changes.push(change);
-      if (change.kind === "ended" && change.token === next.token) break;
-    }
-    // A wait that has lasted long ends in an offer.
-    const begins = changes[2].offer ? ["offered", "taken_up"] : ["granted"];
-
-    assert.deepEqual(start, ["reset", "synced"]);
-    assert.deepEqual(
-      changes.map(({ kind, token }) => [kind, token]),
-      [
-        ["granted", own.token],
-        ["ended", own.token],
-        ...begins.map((kind) => [kind, next.token]),
-        ["ended", next.token],
-      ],
-    );
-  },
-);

@@ -1,4 +1,4 @@
-/** Claims, deadlocks, watches and elections against real nodes. live.test.js runs these. */
+/** Claims, deadlocks, watches and elections against real nodes. */
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
