@@ -9,14 +9,16 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives import serialization
 
-from tests.e2e.conftest import Cluster
+from tests.e2e.test_tls import secured  # noqa: F401 - a fixture
 from tests.tools import current_jdk, system_jdk
 
 ROOT = Path(__file__).parents[2]
 SOURCES = ROOT / "wire" / "clients" / "java" / "src"
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-# Without this, the JDK's HTTP server delays each response by 40 ms.
-NO_DELAY = "-Dsun.net.httpserver.nodelay=true"
+PROPERTIES = (
+    "-Dsun.net.httpserver.nodelay=true",  # or the JDK's server delays each response by 40 ms
+    "-Djdk.internal.httpclient.disableHostnameVerification",  # which the client must overrule
+)
 STRICT = ("--release", "17", "-Xlint:all", "-Werror")
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("java")]
@@ -74,7 +76,7 @@ def test_unit_tests_pass(find_jdk, tmp_path):
 
     path = f"{classes}{os.pathsep}{tmp_path / 'tests'}"
     printed = run(
-        jdk / "java", *QUICK_START, NO_DELAY, "-cp", path, "raftlock.client.Tests", tmp_path
+        jdk / "java", *QUICK_START, *PROPERTIES, "-cp", path, "raftlock.client.Tests", tmp_path
     )
 
     names = re.findall(r"void (test\w+)", "".join(test.read_text() for test in tests))
@@ -82,8 +84,9 @@ def test_unit_tests_pass(find_jdk, tmp_path):
     assert sorted(printed.splitlines()) == sorted(f"ok {name}" for name in names)
 
 
-def test_examples_of_the_page_run(cluster: Cluster, tmp_path):
-    """The first block is a program. The others are statements that use a `client`."""
+def test_examples_of_the_page_run(secured, tmp_path):  # noqa: F811 - the fixture
+    """The first block is a program. The others are statements that use a `client`. The nodes require certificates."""
+    cluster, (certificate, key) = secured.cluster, secured.clients.sign("ann")
     page = (ROOT / "docs" / "java.md").read_text()
     program, *fragments = re.findall(r"^```java\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     blocks = "".join(f"{{\n{fragment}}}\n" for fragment in fragments)
@@ -103,7 +106,10 @@ def test_examples_of_the_page_run(cluster: Cluster, tmp_path):
 
     printed = run(
         *(jdk / "java", *QUICK_START, *modules, "-cp", tmp_path / "page", "Page"),
-        RAFTLOCK_HTTP_ENDPOINTS=",".join(map(cluster.http, cluster.ids)),
+        RAFTLOCK_HTTP_ENDPOINTS=",".join(map(cluster.http, cluster.ids)).replace("http://", ""),
+        RAFTLOCK_TLS_CA=secured.members.ca,
+        RAFTLOCK_TLS_CERT=certificate,
+        RAFTLOCK_TLS_KEY=key,
         RAFTLOCK_TIMEOUT="60s",
     )
 

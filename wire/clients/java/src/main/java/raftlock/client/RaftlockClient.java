@@ -162,13 +162,15 @@ public final class RaftlockClient implements AutoCloseable {
     if (closed.getAndSet(true)) return;
     watches.forEach(Watch::close);
     acquiring.forEach(Interrupter::fire);
-    long end = System.nanoTime() + CLOSE_GRACE_NS;
+    long graceEnd = System.nanoTime() + CLOSE_GRACE_NS;
+    long end = graceEnd + transport.timeoutNs;
     Interrupter.uninterruptibly(() -> {
-      while ((!acquiring.isEmpty() | revokeLocks()) && end - System.nanoTime() > 0) Thread.sleep(10);
+      while (revokeLocks() && graceEnd - System.nanoTime() > 0) Thread.sleep(10);
+      while (!acquiring.isEmpty() && end - System.nanoTime() > 0) Thread.sleep(10);
       return null;
     });
     renewer.close();
-    cleanup.close(transport.timeoutNs);
+    cleanup.close(Math.min(transport.timeoutNs, end - System.nanoTime()));
     transport.close();
     // The workers end when idle. Shutting them down would drop the callbacks of losses that are being reported.
   }

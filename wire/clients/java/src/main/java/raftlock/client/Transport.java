@@ -15,6 +15,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLParameters;
 
 /** Single HTTP exchanges over pooled connections, and which endpoint to try first. */
 final class Transport {
@@ -38,6 +39,10 @@ final class Transport {
     this.credential = credential;
     timeoutNs = timeout.toNanos();
     var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY).executor(executor);
+    // Stated here, it holds even if the application has switched the check off for the whole JVM.
+    var parameters = new SSLParameters();
+    parameters.setEndpointIdentificationAlgorithm("HTTPS");
+    builder.sslParameters(parameters);
     http = (tls == null ? builder : builder.sslContext(tls)).build();
   }
 
