@@ -9,19 +9,24 @@ Exit codes: 0 every check passed; 1 a check failed; 77 this machine cannot run t
 """
 
 import argparse
+import atexit
+import os
 import secrets
+import shutil
 import sys
 import tempfile
 from pathlib import Path
 
 from bench.harness import namespaces
-from chaos import known_bad, large_table
+from chaos import known_bad, languages, large_table
 from chaos.abuse import command as abuse
 from chaos.audit import command as audit
 from chaos.conductor import Conductor, Options
 from tests.verification.mutants.bugs import BUGS
 
 EXIT_CANNOT = 77
+DRIVERS = "_RAFTLOCK_CHAOS_DRIVERS"
+"""Passes their temporary folder on to the program in the namespace. It is no setting."""
 MODES = {"abuse": abuse.main, "audit": audit.main, "known-bad": known_bad.main}
 
 
@@ -79,6 +84,18 @@ def _arguments() -> argparse.ArgumentParser:
     return parser
 
 
+def _drivers() -> Path:
+    """Build the clients' drivers once, before this program starts again in a namespace without a network."""
+    is_built = DRIVERS in os.environ
+    if not is_built:
+        os.environ[DRIVERS] = tempfile.mkdtemp(prefix="raftlock-drivers-")
+    folder = Path(os.environ[DRIVERS])
+    atexit.register(shutil.rmtree, folder)
+    if not is_built:
+        languages.build(folder)
+    return folder
+
+
 def main() -> int:
     """Read the command line and run. Return the exit code."""
     if len(sys.argv) > 1 and sys.argv[1] in MODES:
@@ -87,7 +104,7 @@ def main() -> int:
     options = parser.parse_args()
     if options.large_table and options.shards > 1:
         parser.error("--large-table checks one cluster's table, so it cannot be used with --shards")
-    proxies = options.proxies
+    proxies, drivers = options.proxies, _drivers()
     if not proxies and (why := namespaces.enter()):
         print(f"no network namespaces: {why}; using TCP proxies between the nodes instead")
         proxies = True
@@ -107,6 +124,7 @@ def main() -> int:
                 workers=options.workers,
                 clients=options.clients,
                 folder=folder.resolve(),
+                drivers=drivers,
                 only=tuple(options.only),
                 proxies=proxies,
                 planted=options.planted,

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from chaos import large_table, shards
+from chaos import languages, large_table, shards
 from chaos.checks import Check, all_checks
 from chaos.gateways import SeparateGateway
 from chaos.history import merged
@@ -40,6 +40,8 @@ class Options:
     workers: int
     clients: int
     folder: Path
+    drivers: Path
+    """Where `languages.build` has put them."""
     shards: int = 1
     """Each has `nodes` nodes."""
     only: tuple[str, ...] = ()
@@ -133,17 +135,20 @@ class Conductor:
         timed = ("--folder", str(options.folder), "--seconds", str(seconds))
         common = ("--endpoints", endpoints, *timed)
         places = [self._gateway.addresses, *map(self._network.addresses, self._nodes.ids)]
+        http = ("--http", ",".join(place.http for place in places))
         workers = [
             self._spawn(
                 *self._program, *common, "--seed", str(options.seed), "--name", f"w{number}",
                 "--clients", str(options.clients), "--raw", "3", "--shards", str(options.shards),
-                "--http", ",".join(place.http for place in places),
+                *http,
             )
             for number in range(options.workers)
         ]  # fmt: skip
         gateways = ",".join(place.etcd for place in places[: 1 + options.nodes])
         etcd = ("--endpoints", gateways, "--seed", str(options.seed), *timed)
         workers.append(self._spawn("-m", "chaos.etcd.worker", *etcd))
+        drivers = ("--drivers", str(options.drivers), "--seed", str(options.seed))
+        workers.append(self._spawn("-m", "chaos.languages", *common, *http, *drivers))
         if options.large_table:
             workers.append(self._spawn("-m", "chaos.large_table", *common))
         return workers
@@ -246,7 +251,7 @@ class Conductor:
         )
         if options.shards > 1:
             checks += shards.checks(ops, self._outages)
-        checks += more
+        checks += [languages.check(ops, languages.built(options.drivers)), *more]
         run = Run(
             seed=options.seed,
             seconds=options.seconds,
