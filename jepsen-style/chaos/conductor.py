@@ -22,6 +22,7 @@ from chaos.proxies import ProxyNetwork
 from chaos.report import Fault, Run, write_report
 from chaos.wiring import Wiring
 from chaos.worker import RESOURCES
+from chaos.workloads.base import Records
 from raftlock.client import AsyncClient, RaftlockError
 
 SETTLE_S = 8.0
@@ -220,7 +221,8 @@ class Conductor:
             return f"{resource} was still held after {AFTERWARDS_S:.0f} s" if lock is None else ""
 
         async with AsyncClient(self._nodes.endpoints) as client:
-            found = await asyncio.gather(*(problem(client, r) for r in RESOURCES))
+            names = (*RESOURCES, *languages.OWN)
+            found = await asyncio.gather(*(problem(client, name) for name in names))
         return list(filter(None, found))
 
     def _check_large_table(self) -> list[Check]:
@@ -251,7 +253,8 @@ class Conductor:
         )
         if options.shards > 1:
             checks += shards.checks(ops, self._outages)
-        checks += [languages.check(ops, languages.built(options.drivers)), *more]
+        records = Records(ops, [], options.folder, options.shards)
+        checks += [languages.check(records, languages.built(options.drivers)), *more]
         run = Run(
             seed=options.seed,
             seconds=options.seconds,

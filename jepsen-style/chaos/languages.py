@@ -1,4 +1,4 @@
-"""The client of each language competes for the exclusive locks and their counters, through its conformance driver.
+"""The client of each language competes for the same locks and their counters, through its conformance driver.
 
 The library renews and fails closed by itself. This process only asks it whether it still holds a lock, and a yes counts
 for the time before the question.
@@ -23,14 +23,16 @@ from chaos.beliefs import grants
 from chaos.calls import Calls, believed_ns
 from chaos.checks import Check
 from chaos.history import Recorder
-from chaos.workloads.base import Actor, Setting
-from chaos.workloads.exclusive import NAMES
+from chaos.workloads import exclusive
+from chaos.workloads.base import Actor, Records, Setting
 from raftlock.client import LockLost
 from tests.conformance import languages
 from tests.conformance.driver import Driver
-from tests.verification.linearizability import Operation
 
-NAME = "every language got grants"
+NAME = "languages take turns"
+OWN = tuple(f"turns:{number}" for number in range(3))
+NAMES = (*OWN, exclusive.NAMES[0])
+"""The last is also force-released. Sharing more would starve the other workloads in a short run."""
 CLIENTS = 2
 """Of each language."""
 GRANTS_MIN = 3
@@ -140,12 +142,13 @@ class Contender(Actor):
         self._calls.end("release", "info", {"status": "UNKNOWN"})
 
 
-def check(ops: Iterable[Operation], names: Iterable[str]) -> Check:
-    """Check that each language took part. The exclusive workload's checks cover what it did."""
-    counts = Counter(str(op.process).partition(".")[0] for op in grants(list(ops)))
+def check(records: Records, names: Iterable[str]) -> Check:
+    """Check that each language got grants, that no update was lost, and that no holder met a later one."""
+    counts = Counter(str(op.process).partition(".")[0] for op in grants(records.ops))
     said = {name: f"{name} {counts[name]}" for name in names}
     few = [f"only {said[name]}, of at least {GRANTS_MIN}" for name in said if counts[name] < GRANTS_MIN]  # fmt: skip
-    return Check(NAME, ", ".join(said.values()), few)
+    says = f"grants to {', '.join(said.values())}; {records.writes(OWN)} register writes"
+    return Check(NAME, says, [*records.lost_updates(OWN), *records.refused_holders(OWN), *few])
 
 
 def _contend(process: str, driver: Driver, options: argparse.Namespace) -> None:
