@@ -36,8 +36,8 @@ NAMES = (*OWN, exclusive.NAMES[0])
 CLIENTS = 2
 """Of each language."""
 GRANTS_MIN = 3
-TTLS_MS = (1_000, 2_000)
-REQUEST_MS = 3_000
+TTLS_MS = (2_000, 3_000)
+REQUEST_MS = 2_000
 _FAILURES = {"refused": "TIMEOUT", "unavailable": "NO_QUORUM"}
 """A driver does not name the holder, so the history shows each refusal as a timeout."""
 
