@@ -143,7 +143,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a cancel reports success, but the lock stays held (R3)",
         edits=(
             Edit(
-                f"{_ACQUIRE}:cancel",
+                f"{_ACQUIRE}:cancel_grant",
                 "granting.revoke(state, grant, Transition.CANCELLED, context.applied)",
                 "pass",
             ),
