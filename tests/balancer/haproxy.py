@@ -37,6 +37,8 @@ class Http:
     def send(self, operation: str, headers=None, **body) -> None:
         headers = {"Content-Type": "application/json", **(headers or {})}
         self.connection.request("POST", f"/api/v1/locks/{operation}", json.dumps(body), headers)
+        # A long poll is silent for as long as it was asked to wait.
+        self.connection.sock.settimeout(self.connection.timeout + body.get("timeout", 0))
 
     def receive(self):
         response = self.connection.getresponse()
