@@ -50,6 +50,7 @@ func TestRenewalsShareBatchesAndLeaveASilentEndpoint(t *testing.T) {
 		second := r.lock(t, "y")
 		time.Sleep(time.Minute)
 		is(t, errors.Join(first.Err(), second.Err()), nil)
+		equal(t, r.requests("renew-many")[1].URL.Host, "b")
 		for _, s := range r.requests("renew-many") {
 			equal(t, len(s.body.Locks), 2)
 		}
