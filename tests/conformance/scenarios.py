@@ -1,6 +1,6 @@
 """The scenarios that every client must pass. Each public function is one.
 
-A stall of the machine never fails one. Where the right moment can be missed, the trial is inconclusive and starts
+A stall of a second or two fails none. Where the right moment can be missed, the trial is inconclusive and starts
 again, and a client fails if no trial is conclusive.
 """
 

@@ -47,13 +47,15 @@ class Call:
     def __init__(self, driver: Driver, op: str, **fields) -> None:
         self._driver, self._op = driver, op
         self._answer: dict | None = None
+        self.is_released = False
         self.id = driver.send(op, **fields)
 
-    @property
-    def answer(self) -> dict:
+    def wait(self) -> dict:
         """Wait for the answer."""
         self._answer = self._answer or self._driver.answer(self.id)
         return self._answer
+
+    answer = property(wait)
 
     @property
     def is_answered(self) -> bool:
@@ -83,6 +85,7 @@ class Call:
 
     def ask(self, op: str, **fields) -> Call:
         """Send a command about this lock."""
+        self.is_released |= op == "release"
         return Call(self._driver, op, lock=self.id, **fields)
 
     def held(self) -> bool:
@@ -100,13 +103,28 @@ class Program:
 
     def __init__(self, driver: Driver, endpoints: list[str], owner: str, timeout: float) -> None:
         self._driver = driver
+        self._calls: list[Call] = []
         self._id = Call(
             driver, "connect", endpoints=endpoints, owner=owner, timeout_ms=int(timeout * 1_000)
         ).result()["id"]
 
     def send(self, op: str, **fields) -> Call:
         """Send a command to this client."""
-        return Call(self._driver, op, client=self._id, **fields)
+        call = Call(self._driver, op, client=self._id, **fields)
+        if op in ("acquire", "try", "campaign"):
+            self._calls.append(call)
+        return call
+
+    def close(self) -> None:
+        """Release all locks first, since a client may wait for its callers to finish with them."""
+        for call in self._calls:
+            if not call.is_answered:
+                call.cancel()
+        locks = [call for call in self._calls if call.answer.get("token") and not call.is_released]
+        # Neither has to succeed: the scenario may have left a lock lost.
+        for release in [lock.ask("release") for lock in locks]:
+            release.wait()
+        self.send("close").wait()
 
     def begin(self, *names: str, op="acquire", ttl=LONG_S, wait=0.0, **kind) -> Call:
         """Start to acquire."""
@@ -137,7 +155,7 @@ class Stage(contextlib.ExitStack):
     def connect(self, owner: str = "ann", timeout: float = PATIENCE_S - 10) -> Program:
         """Return a new client, which is closed with the stage."""
         program = Program(self.driver, self.proxy.endpoints, owner, timeout)
-        self.callback(lambda: program.send("close").answer)
+        self.callback(program.close)
         self.callback(self.proxy.heal)
         return program
 
