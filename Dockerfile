@@ -9,13 +9,13 @@
 ARG BASE=python:3.14-slim-bookworm
 
 FROM ${BASE} AS build
-# Extras from pyproject.toml besides server and etcd, separated by commas. List each one: here, sql does not imply audit.
+# Extras from pyproject.toml besides server, etcd and redis, separated by commas. List each one: here, sql does not imply audit.
 ARG EXTRAS=""
 WORKDIR /src
 COPY pyproject.toml requirements.lock ./
 # Install the locked dependencies before copying the source, so this layer stays cached until they change.
 RUN python -c "import tomllib; p = tomllib.load(open('pyproject.toml', 'rb'))['project']; \
-extras = [need for extra in 'server,etcd,${EXTRAS}'.strip(',').split(',') for need in p['optional-dependencies'][extra]]; \
+extras = [need for extra in 'server,etcd,redis,${EXTRAS}'.strip(',').split(',') for need in p['optional-dependencies'][extra]]; \
 print(*p['dependencies'], *(need for need in extras if not need.startswith('raftlock[')), sep='\n')" >needed.txt \
  && python -m venv --without-pip /opt/raftlock \
  && pip --python /opt/raftlock/bin/python install --quiet --no-cache-dir --disable-pip-version-check \

@@ -45,7 +45,7 @@ SECTIONS = {
     "Nodes": {
         "init": ("commands.nodes.init:init", "Write the certificates and configuration of a secure cluster."),
         "server": ("commands.nodes.server:server", "Run one node, until SIGTERM or Ctrl-C."),
-        "gateway": ("commands.nodes.gateway:gateway", "Serve HTTP and etcd's API apart from the nodes."),
+        "gateway": ("commands.nodes.gateway:gateway", "Serve HTTP, etcd and Redis clients apart from the nodes."),
         "bootstrap": ("commands.nodes.server:bootstrap", "Form a cluster from new, empty nodes."),
         "backup": ("commands.nodes.backup:backup", "Back up a running cluster to a file, S3 or stdout."),
         "recover": ("commands.nodes.recover:recover", "Rebuild a lost cluster from a backup or from one node."),

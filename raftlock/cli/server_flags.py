@@ -15,6 +15,13 @@ from raftlock.server.config.load import ServerConfig, anchored, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.server.config.toml_file import read_file
 
+EXTRAS = {
+    # Looking for a submodule raises if its parent is missing.
+    "etcd": ("ngh2 and protobuf", ("ngh2", "google", "google.protobuf")),
+    "redis": ("hiredis and lupa", ("hiredis", "lupa")),
+}
+"""The packages and modules that each optional port needs."""
+
 
 def options_of(settings: Sequence[Setting]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return a decorator that adds a flag for each setting."""
@@ -111,11 +118,12 @@ def jwks_problems(path: str, *, urls: bool) -> Iterator[str]:
                 yield f"jwks of {issuer.name}: {error}"
 
 
-def need_etcd_extra(asked_by: str) -> None:
-    """Raise UsageError with installation advice unless the etcd gateway's libraries are available."""
-    # Looking for a submodule raises if its parent is missing.
-    if not all(map(find_spec, ("ngh2", "google", "google.protobuf"))):
-        raise click.UsageError(f"{asked_by} needs ngh2 and protobuf: pip install 'raftlock[etcd]'")
+def need_extras(asked_by: str, **wanted: object) -> None:
+    """Raise UsageError unless each wanted extra is installed. `asked_by` has {} for its name."""
+    for extra, (packages, modules) in EXTRAS.items():
+        if wanted[extra] and not all(map(find_spec, modules)):
+            advice = f"needs {packages}: pip install 'raftlock[{extra}]'"
+            raise click.UsageError(f"{asked_by.format(extra)} {advice}")
 
 
 def _line_of(file: Path, field: str) -> str:

@@ -37,6 +37,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     """The inherited socket over which the worker connects to its supervisor."""
     http_fds: list[int] = []
     etcd_fds: list[int] = []
+    redis_fds: list[int] = []
     """The sockets of the ports. The supervisor keeps them open, so connections wait while a worker restarts."""
     connections_max: int
     """Of each port."""

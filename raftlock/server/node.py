@@ -108,7 +108,7 @@ class Node:
         if config.audit_tier:
             self.shipping = ShipperSupervisor(shipper_command(config), ShippedFile(config))
         self.gateway: GatewaySupervisor | None = None
-        """The process that serves HTTP and etcd's API, if either is on."""
+        """The process that serves HTTP, etcd's API and the Redis port, if any is on."""
 
     # Lifecycle
 
@@ -132,7 +132,7 @@ class Node:
         )
         try:
             self.reloader.start()
-            if self._config.http == "on" or self._config.etcd_address:
+            if self._config.gateway_ports:
                 self.gateway = GatewaySupervisor(
                     self._config,
                     incoming=self._client_listener.from_gateway,
@@ -147,6 +147,7 @@ class Node:
                 peer=self._config.peer_address,
                 http=self._config.http_address if self._config.http == "on" else "off",
                 etcd=self._config.etcd_address or "off",
+                redis=self._config.redis_address or "off",
                 tls="on" if self._config.tls_cert else "off",
             )
             if ports := open_ports(self._config):

@@ -82,6 +82,7 @@ class Cluster:
         """How the nodes are spoken to."""
         self.segment_size = 4 << 20
         self.starter = start
+        self._redis: dict[int, str] = {}
 
     @property
     def endpoints(self) -> list[str]:
@@ -99,6 +100,16 @@ class Cluster:
     def http(self, node_id: int) -> str:
         """Return the root of a node's HTTP."""
         return f"http://127.0.0.1:{self._ports[node_id][2]}"
+
+    def serve_redis(self) -> None:
+        """Give each node that starts from now on a Redis port."""
+        for node_id, port in zip(self._ports, free_ports(len(self._ports)), strict=True):
+            self._redis[node_id] = f"127.0.0.1:{port}"
+            self.environment[node_id]["RAFTLOCK_REDIS_ADDRESS"] = self._redis[node_id]
+
+    def redis(self, node_id: int) -> str:
+        """Return the address of a node's Redis port, which is open once /readyz returns 200."""
+        return self._redis[node_id]
 
     def place(self, node_id: int, ports: list[int]) -> None:
         """Give a node that is down these client, peer and HTTP ports."""

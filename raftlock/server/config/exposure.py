@@ -21,16 +21,11 @@ def open_ports(config: ServerConfig) -> list[str]:
     """Return the ports that listen beyond loopback without authentication, by the names of their settings."""
     clients = bool(config.tls_client_ca or config.access)
     # The peer port does not use access keys, and with TLS it always requires a certificate.
-    authenticated = {
-        "client_address": clients,
-        "http_address": clients,
-        "etcd_address": clients,
-        "peer_address": bool(config.tls_cert),
-    }
+    authenticated = {"peer_address": bool(config.tls_cert)}
     return [
         name
         for name, (host, _) in config.listeners.items()
-        if not authenticated[name] and not is_loopback(host)
+        if not authenticated.get(name, clients) and not is_loopback(host)
     ]
 
 

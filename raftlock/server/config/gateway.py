@@ -6,7 +6,7 @@ from typing import Any
 
 from raftlock.server.config.addresses import split_address
 from raftlock.server.config.connection_limits import default_limits
-from raftlock.server.config.load import check_http_settings
+from raftlock.server.config.load import GATEWAY_PORTS, check_http_settings, check_ports
 from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.transport.hosts import is_loopback
 
@@ -33,6 +33,7 @@ GATEWAY_SETTINGS = (
         any_port=True,
         doc="The address of etcd's API. Without it, that API is off.",
     ),
+    _like_a_node("redis_address", any_port=True),
     Setting(
         name="workers",
         kind=int,
@@ -85,6 +86,7 @@ class GatewayConfig:
     tls_key: str
     http_address: str
     etcd_address: str
+    redis_address: str
     workers: int
     server_cert: str
     server_key: str
@@ -101,7 +103,7 @@ class GatewayConfig:
     @property
     def listeners(self) -> dict[str, tuple[str, int]]:
         """Return the host and port that each port binds to, by the name of its setting."""
-        addresses = {"http_address": self.http_address, "etcd_address": self.etcd_address}
+        addresses = {name: getattr(self, name) for name in GATEWAY_PORTS}
         return {name: split_address(one, any_port=True) for name, one in addresses.items() if one}
 
     @property
@@ -145,6 +147,7 @@ def gateway_config(flags: Mapping[str, Any], **of_a_client: Any) -> GatewayConfi
         values[setting.name] = setting.default if given is None else setting.parse(given)
         setting.check(values[setting.name])
     config = GatewayConfig(**values, **of_a_client)
+    check_ports(config)
     check_http_settings(config.http_host_patterns, config.http_connections_max)
     if config.server_cert or config.server_key or config.tls_client_ca:
         for name in ("server_cert", "server_key"):

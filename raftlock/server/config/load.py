@@ -20,6 +20,10 @@ from raftlock.transport.hosts import Networks, canonical, is_host, is_loopback
 
 if TYPE_CHECKING:
     from raftlock.audit.stores.put_options import PutOptions
+    from raftlock.server.config.gateway import GatewayConfig
+
+GATEWAY_PORTS = ("http_address", "etcd_address", "redis_address")
+"""The settings of the ports that a gateway serves."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +42,7 @@ class ServerConfig:
     http: str = "on"
     http_hosts: str = ""
     etcd_address: str = ""
+    redis_address: str = ""
     metrics: str = "on"
     listen_host: str = ""
     tls_cert: str = ""
@@ -81,7 +86,7 @@ class ServerConfig:
         if self.listen_host:
             check_host("listen_host", self.listen_host)
         check_http_settings(self.http_host_patterns, self.http_connections_max)
-        self._check_ports()
+        check_ports(self)
         try:
             _ = self.peer_list
         except ValueError as error:
@@ -105,15 +110,6 @@ class ServerConfig:
             check_tier(self.audit_tier, audit=self.audit, put=self.put_options)
             self._check_store_access()
             self._check_ages()
-
-    def _check_ports(self) -> None:
-        for (first, one), (name, other) in combinations(self.listeners.items(), 2):
-            hosts = {canonical(one[0]), canonical(other[0])}
-            if one[1] == other[1] and (len(hosts) == 1 or "0.0.0.0" in hosts):
-                problem = (
-                    f"{getattr(self, name)} is already used by {first}: each needs its own port"
-                )
-                raise ConfigError(name, problem)
 
     def _check_shard(self) -> None:
         try:
@@ -173,7 +169,14 @@ class ServerConfig:
                 found[name] = (self.listen_host.strip("[]") or host, port)
         if self.http == "on":
             found["http_address"] = split_address(self.http_address)
+        if self.redis_address:
+            found["redis_address"] = split_address(self.redis_address)
         return found
+
+    @property
+    def gateway_ports(self) -> list[str]:
+        """Return the open ports that the node's gateway serves, by the names of their settings."""
+        return [name for name in GATEWAY_PORTS if name in self.listeners]
 
     def connection_limits(self, memory_size: int) -> ConnectionLimits:
         """Return the limits on connections of a node that has this much memory, in bytes."""
@@ -213,6 +216,15 @@ class ServerConfig:
     def http_host_patterns(self) -> list[str]:
         """Return the entries of http_hosts."""
         return self.http_hosts.replace(",", " ").split()
+
+
+def check_ports(config: ServerConfig | GatewayConfig) -> None:
+    """Raise ConfigError if two listeners would share a port. Port 0 picks a free one."""
+    for (first, one), (name, other) in combinations(config.listeners.items(), 2):
+        hosts = {canonical(one[0]), canonical(other[0])}
+        if 0 != one[1] == other[1] and (len(hosts) == 1 or "0.0.0.0" in hosts):
+            problem = f"{getattr(config, name)} is already used by {first}: each needs its own port"
+            raise ConfigError(name, problem)
 
 
 def check_http_settings(host_patterns: list[str], connections_max: int) -> None:

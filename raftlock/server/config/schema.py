@@ -221,6 +221,14 @@ SETTINGS = (
         "etcd's member list. Without it, the etcd API is off.",
     ),
     Setting(
+        name="redis_address",
+        flag="--redis",
+        kind=str,
+        address=True,
+        default="",
+        doc="The address for Redis lock clients. Without it, that port is off.",
+    ),
+    Setting(
         name="metrics",
         kind=str,
         choices=ON_OFF,
@@ -232,7 +240,7 @@ SETTINGS = (
         kind=str,
         default="",
         doc="Bind the client, peer and etcd ports to this host instead of the advertised ones; "
-        "0.0.0.0 means all interfaces. It does not affect the HTTP port.",
+        "0.0.0.0 means all interfaces. It does not affect the HTTP and Redis ports.",
     ),
     Setting(
         name="tls_cert",
@@ -303,7 +311,7 @@ SETTINGS = (
         kind=int,
         high=100_000_000,
         default=0,
-        doc="The most connections on the HTTP port, and on the etcd port: at least 256, or 0 for "
+        doc="The most connections on each of the HTTP, etcd and Redis ports: at least 256, or 0 for "
         "as many as fit into a thirty-second of the node's memory, and no fewer than 4,096.",
     ),
     Setting(

@@ -35,5 +35,7 @@ class AccessReporter:
 def _name_of(order: Order) -> str:
     """Return HOST:PORT, which is the same for all workers of a gateway."""
     host = re.sub(r"[^\w.-]", "_", socket.gethostname()[:100], flags=re.ASCII)
-    with socket.socket(fileno=os.dup([*order.http_fds, *order.etcd_fds][0])) as listening:
+    with socket.socket(
+        fileno=os.dup([*order.http_fds, *order.etcd_fds, *order.redis_fds][0])
+    ) as listening:
         return f"{host}:{listening.getsockname()[1]}"

@@ -25,7 +25,7 @@ STEADY_S = 10.0
 """A worker that ran for this long is restarted without delay."""
 
 type Ports = dict[str, list[socket.socket]]
-"""The sockets of one worker, for `http` and `etcd`."""
+"""The sockets of one worker, for `http`, `etcd` and `redis`."""
 
 
 def worker_command(order: Order) -> list[str]:
@@ -41,7 +41,7 @@ class WorkerProcess(Supervisor):
             worker_command(order),
             name="raftlock-gateway",
             state=msgspec.json.encode(pool.state),
-            pass_fds=[order.supervisor_fd, *order.http_fds, *order.etcd_fds],
+            pass_fds=[order.supervisor_fd, *order.http_fds, *order.etcd_fds, *order.redis_fds],
         )
         self._pool = pool
         self._loop = asyncio.get_running_loop()

@@ -63,8 +63,9 @@ class Reports:
             return WHY_UNCONFIRMED
         if wait_ms := replica.table.refuses_ms:
             return f"this cluster was recovered and grants no locks for another {wait_ms / 1_000:.0f} s"
-        if node.config.etcd_address and not (node.gateway and node.gateway.serving):
-            return "this node's etcd gateway is not running"
+        for name, at in (("etcd", node.config.etcd_address), ("Redis", node.config.redis_address)):
+            if at and not (node.gateway and node.gateway.serving):
+                return f"this node's {name} gateway is not running"
         since_us = time.monotonic_ns() // 1_000 - CAUGHT_UP_US
         self._has_caught_up |= replica.serving or replica.applier.fresh_us >= since_us
         return "" if self._has_caught_up else "this node is still catching up after starting"

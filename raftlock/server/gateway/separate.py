@@ -194,7 +194,7 @@ async def _serve(
         if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:
             loop.add_signal_handler(number, stop, number.name)
     tls = "on" if config.server_cert else "off"
-    logs.notice(log, "listening", {"etcd": "off", **gateway.addresses, "tls": tls})
+    logs.notice(log, "listening", {"etcd": "off", "redis": "off", **gateway.addresses, "tls": tls})
     if config.exposure:
         logs.event(log, "insecure", level=logging.WARNING, ports=",".join(config.listeners))
     with contextlib.closing(gateway):

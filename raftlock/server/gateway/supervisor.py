@@ -56,14 +56,16 @@ class GatewaySupervisor(WorkerPool):
         self._incoming = incoming
         self._report = report
         with contextlib.ExitStack() as stack:
-            http = self._bind(stack, "http_address") if config.http == "on" else []
-            etcd = self._bind(stack, "etcd_address") if config.etcd_address else []
+            ports = {
+                field.removesuffix("_address"): self._bind(stack, field)
+                for field in config.gateway_ports
+            }
             stack.pop_all()
-        # Probes may come before the gateway is up. etcd's clients are refused until it is, and try another node.
-        for listener in http:
+        # Probes may come before the gateway is up. Other clients are refused until it is, and try another node.
+        for listener in ports.get("http", []):
             listener.listen(LISTEN_BACKLOG)
-        address = config.etcd_address or config.http_address
-        super().__init__(_order_of(config), [{"http": http, "etcd": etcd}], address=address)
+        address = config.etcd_address or config.redis_address or config.http_address
+        super().__init__(_order_of(config), [ports], address=address)
 
     def _bind(self, stack: contextlib.ExitStack, field: str) -> list[socket.socket]:
         return [stack.enter_context(one) for one in bind(field, *self._config.listeners[field])]

@@ -19,7 +19,7 @@ def node_of(*, serving):
         applier=SimpleNamespace(),
         table=SimpleNamespace(refuses_ms=0),
     )
-    config = SimpleNamespace(etcd_address="")
+    config = SimpleNamespace(etcd_address="", redis_address="")
     return SimpleNamespace(replica=replica, draining=False, config=config)
 
 

@@ -1,4 +1,4 @@
-"""`raftlock gateway`: serves HTTP and etcd's API apart from the nodes."""
+"""`raftlock gateway`: serves HTTP, etcd and Redis clients apart from the nodes."""
 
 import sys
 from functools import partial
@@ -9,7 +9,7 @@ import click
 from raftlock.cli.connect import access_key, parse_endpoints
 from raftlock.cli.connection_flags import credential_options, endpoints_flag, given
 from raftlock.cli.output import EXIT_ERROR, fail
-from raftlock.cli.server_flags import check_access_file, need_etcd_extra, options_of, usage_error
+from raftlock.cli.server_flags import check_access_file, need_extras, options_of, usage_error
 from raftlock.cli.tls import tls
 from raftlock.client.access_keys import key_now
 from raftlock.server.config.gateway import GATEWAY_SETTINGS, GatewayConfig, gateway_config
@@ -28,7 +28,7 @@ ACTS_AS_MEMBER = (
 @options_of(GATEWAY_SETTINGS)
 @credential_options
 def gateway(endpoints: str, **flags: Any) -> None:
-    """Serve HTTP and etcd's API apart from the nodes.
+    """Serve HTTP, etcd and Redis clients apart from the nodes.
 
     Every node has a gateway of its own. A separate one keeps no state, and can use more cores or another machine. It
     reaches the cluster as any client does, and prints `gateway ready: URL` once it serves. If the cluster has an access
@@ -76,6 +76,5 @@ def _read_config(endpoints: str, flags: dict[str, Any]) -> GatewayConfig:
     if config.exposure and config.insecure == "off":
         waiver = "If you trust everyone who can reach it, pass --insecure"
         raise click.UsageError(f"{config.exposure}. {waiver}")
-    if config.etcd_address:
-        need_etcd_extra("--etcd")
+    need_extras("--{}", etcd=config.etcd_address, redis=config.redis_address)
     return config

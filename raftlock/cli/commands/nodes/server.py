@@ -16,7 +16,7 @@ from raftlock.cli.progress import Progress
 from raftlock.cli.server_flags import (
     check_access_file,
     jwks_problems,
-    need_etcd_extra,
+    need_extras,
     read_config,
     settings_options,
 )
@@ -73,8 +73,7 @@ def server(config_file: Path | None, **flags: Any) -> None:
 
 def check_start(config: ServerConfig) -> None:
     """Raise UsageError for a missing extra, an unusable TLS, access or JWKS file, or an unauthenticated public port."""
-    if config.etcd_address:
-        need_etcd_extra("etcd_address")
+    need_extras("{}_address", etcd=config.etcd_address, redis=config.redis_address)
     try:
         if config.tls_cert:
             Certificates(config)

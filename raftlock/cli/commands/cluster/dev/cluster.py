@@ -108,7 +108,7 @@ class DevCluster:
                     silent = await self._without_gateway()
                     if silent is None:
                         return leaders
-                    gateway = f"the etcd gateway of {silent.name}"
+                    gateway = f"the gateway of {silent.name}"
                     progress.detail = f"{gateway} is starting"
                     if loop.time() > deadline:
                         fail(f"{gateway} did not start; its log: {silent.log}")
@@ -149,11 +149,12 @@ class DevCluster:
         return {node: statuses[node] for node in sorted(latest.values())}
 
     async def _without_gateway(self) -> Node | None:
-        """Return a node whose etcd gateway does not accept connections yet."""
-        for node in (node for node in self._layout.nodes if node.serves_etcd):
+        """Return a node whose etcd or Redis port does not accept connections yet."""
+        ports = [(node, at) for node in self._layout.nodes for at in node.optional.values()]
+        for node, address in ports:
             try:
                 async with asyncio.timeout(1.0):
-                    host, port = split_address(node.etcd)
+                    host, port = split_address(address)
                     _, writer = await asyncio.open_connection(host, port, ssl=self._tls)
             except OSError:
                 return node
@@ -177,16 +178,17 @@ class DevCluster:
         scheme = "http" if self._tls is None else "https"
         endpoints = [node.client for node in layout.nodes]
         pages = [f"{scheme}://{node.http}" for node in layout.nodes]
-        etcd = [node.etcd for node in layout.nodes if node.serves_etcd]
+        first = layout.shards[0]
+        optional = {name: [node.optional[name] for node in first] for name in first[0].optional}
         shards = [[node.client for node in shard] for shard in layout.shards if layout.is_sharded]
         if not self._as_json:
             for number, addresses in enumerate(shards):
                 self._report(f"shard {number}: " + ",".join(addresses))
             self._report("http: " + " ".join(pages))
             self._report(f"web page: {pages[0]}/")
-            if etcd:
-                self._report("etcd: " + ",".join(etcd))
-        values = {"endpoints": endpoints, "http": pages, "etcd": etcd, "shards": shards}
+            for name, addresses in optional.items():
+                self._report(f"{name}: " + ",".join(addresses))
+        values = {"endpoints": endpoints, "http": pages, **optional, "shards": shards}
         text = "cluster ready: " + ",".join(endpoints)
         self._report(text, **{name: value for name, value in values.items() if value})
 

@@ -12,7 +12,7 @@ from raftlock.cli.commands.cluster.dev.cluster import DevCluster
 from raftlock.cli.commands.cluster.dev.layout import Layout, claim
 from raftlock.cli.connection_flags import given, tls_options, variable_of
 from raftlock.cli.params import Integer, json_option
-from raftlock.cli.server_flags import need_etcd_extra
+from raftlock.cli.server_flags import need_extras
 from raftlock.cli.tls import tls
 from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError
@@ -89,9 +89,10 @@ def data_option(context: click.Context, option: click.Parameter, text: str) -> P
     metavar="PORT",
     default=7401,
     show_default=True,
-    help="First client port. Peer ports start at PORT+10, HTTP ports at PORT+20 and etcd ports at PORT+30. Each further shard adds 40.",
+    help="First client port. Peer ports start at PORT+10, HTTP ports at PORT+20 and etcd ports at PORT+30. Each further shard adds 40. Redis ports come last.",
 )
 @click.option("--etcd", is_flag=True, help="Also serve the etcd API. Needs raftlock[etcd].")
+@click.option("--redis", is_flag=True, help="Also serve Redis lock clients. Needs raftlock[redis].")
 @click.option(
     "--audit-s3",
     "tier",
@@ -108,6 +109,7 @@ def dev(
     data: Path,
     base_port: int,
     etcd: bool,
+    redis: bool,
     tier: str | None,
     no_restart: bool,
     as_json: bool,
@@ -120,7 +122,7 @@ def dev(
     reused only with the same --nodes, --shards and --base-port.
 
     With --shards, any node's address leads to all shards. Their leaders are spread over the node IDs, and only
-    shard 0 serves --etcd.
+    shard 0 serves --etcd and --redis.
 
     If the leader keeps changing on a busy machine, raise --election-min-ms and --election-max-ms.
 
@@ -138,13 +140,12 @@ def dev(
       0   stopped by a signal
       1   the cluster failed to start
     """
-    layout = Layout(data, nodes, base_port, shards, etcd)
+    layout = Layout(data, nodes, base_port, shards, etcd, redis)
     if layout.ports[-1] > PORT_MAX:
         raise click.UsageError(
             f"--base-port: {shards} shards need ports up to {layout.ports[-1]}, and the last port is {PORT_MAX}: choose a lower one"
         )
-    if etcd:
-        need_etcd_extra("--etcd")
+    need_extras("--{}", etcd=etcd, redis=redis)
     if tier:
         # Here, so that the other commands work where only the client is installed.
         from raftlock.cli.audit.sources.store import check_tier

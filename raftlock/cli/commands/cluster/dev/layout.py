@@ -29,7 +29,8 @@ class Node(NamedTuple):
     data: Path
     port: int
     """Its client port."""
-    serves_etcd: bool
+    optional_ports: tuple[tuple[str, int], ...]
+    """The name and number of its etcd and Redis ports, if it has them."""
 
     @property
     def log(self) -> Path:
@@ -48,14 +49,15 @@ class Node(NamedTuple):
         return f"{HOST}:{self.port + HTTP_OFFSET}"
 
     @property
-    def etcd(self) -> str:
-        return f"{HOST}:{self.port + ETCD_OFFSET}"
+    def optional(self) -> dict[str, str]:
+        """Return the address of each optional port, by its name."""
+        return {name: f"{HOST}:{port}" for name, port in self.optional_ports}
 
     @property
     def ports(self) -> list[int]:
         """Return every port that it listens on."""
-        offsets = (0, PEER_OFFSET, HTTP_OFFSET, *([ETCD_OFFSET] if self.serves_etcd else []))
-        return [self.port + offset for offset in offsets]
+        own = [self.port + offset for offset in (0, PEER_OFFSET, HTTP_OFFSET)]
+        return own + [port for _, port in self.optional_ports]
 
 
 @dataclass(frozen=True)
@@ -68,6 +70,7 @@ class Layout:
     base_port: int
     shard_count: int = 1
     etcd: bool = False
+    redis: bool = False
 
     @property
     def is_sharded(self) -> bool:
@@ -96,8 +99,8 @@ class Layout:
             "--peer", node.peer,
             "--http", node.http,
         ]  # fmt: skip
-        if node.serves_etcd:
-            flags += ["--etcd", node.etcd]
+        for name, address in node.optional.items():
+            flags += [f"--{name}", address]
         if self.is_sharded:
             peers = ";".join(",".join(one.peer for one in shard) for shard in self.shards)
             flags += ["--shard", str(node.shard), "--shard-peers", peers]
@@ -107,13 +110,20 @@ class Layout:
 
     def _node(self, shard: int, node_id: int) -> Node:
         folder = self.data / f"shard-{shard}" if self.is_sharded else self.data
+        port = self.base_port + shard * PORTS_PER_SHARD + node_id - 1
+        optional = []
+        if self.etcd and shard == 0:
+            optional.append(("etcd", port + ETCD_OFFSET))
+        if self.redis and shard == 0:
+            # A shard's own range is full, and any node's Redis port leads to all shards.
+            optional.append(("redis", port + self.shard_count * PORTS_PER_SHARD))
         return Node(
             shard=shard,
             id=node_id,
             name=f"shard {shard} node {node_id}" if self.is_sharded else f"node {node_id}",
             data=folder / f"node-{node_id}",
-            port=self.base_port + shard * PORTS_PER_SHARD + node_id - 1,
-            serves_etcd=self.etcd and shard == 0,
+            port=port,
+            optional_ports=tuple(optional),
         )
 
 
