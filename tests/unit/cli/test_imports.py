@@ -93,7 +93,16 @@ def test_a_worker_loads_no_unused_feature():
     """Every node starts one, and connections wait while it restarts."""
     program = "import raftlock.server.gateway.worker, raftlock.gateways.http.server"
     loaded = set(imported("-c", program))
-    libraries = {"jwt", "cryptography", "jinja2", "prometheus_client", "ngh2", "click"}
+    libraries = {
+        "jwt",
+        "cryptography",
+        "jinja2",
+        "prometheus_client",
+        "ngh2",
+        "click",
+        "hiredis",
+        "lupa",
+    }
     packages = {f"raftlock.{name}" for name in ("gateways.etcd", "locks", "raft", "audit")}
 
     assert ("httptools" in loaded, loaded & (libraries | packages)) == (True, set())

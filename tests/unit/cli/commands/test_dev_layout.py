@@ -52,9 +52,9 @@ def test_data_of_another_shard_count_is_refused(tmp_path, capsys, made_for, want
 
 
 def test_no_two_nodes_of_the_largest_set_share_a_port_or_a_directory(tmp_path):
-    layout = Layout(tmp_path, 7, 7401, 64, etcd=True)
+    layout = Layout(tmp_path, 7, 7401, 64, etcd=True, redis=True)
 
-    assert len(set(layout.ports)) == 64 * 7 * 3 + 7
+    assert len(set(layout.ports)) == 64 * 7 * 3 + 2 * 7
     assert len({node.data for node in layout.nodes}) == 64 * 7
 
 

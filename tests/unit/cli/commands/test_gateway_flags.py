@@ -1,5 +1,7 @@
 """What `raftlock gateway` refuses before it opens a port."""
 
+import sys
+
 import pytest
 from click.testing import CliRunner
 
@@ -46,6 +48,8 @@ def run(tmp_path, monkeypatch):
         ("--access-key-file /missing", "--access-key-file: /missing: No such file"),
         ("--http 0.0.0.0:0", "without TLS (--server-cert and --server-key) and authentication"),
         ("--etcd 0.0.0.0:0 --access {access}", "beyond loopback without TLS"),
+        (f"--redis 0.0.0.0:0 {TLS}", "beyond loopback without authentication"),
+        ("--redis 127.0.0.1:7420", "is already used by http_address"),
         (f"--http 0.0.0.0:0 {TLS}", "beyond loopback without authentication"),
         (f"{MTLS_LINK} {TLS} --access {{access}}", "Require theirs with --tls-client-ca"),
         (f"--tls-ca {{ca}} {TLS}", "its holder could act as a member"),
@@ -64,6 +68,7 @@ def test_bad_configuration_is_explained(run, flags, message):
         ("", 0),
         ("--trusted-proxies 10.0.0.0/8", 3_000),
         ("--drain-ms 7", 7),
+        ("--http 127.0.0.1:0 --redis 127.0.0.1:0", 0),
         ("--http 0.0.0.0:0 --insecure", 3_000),
         (f"--http 0.0.0.0:0 {TLS} --access {{access}}", 3_000),
         (f"{MTLS_LINK} {TLS} --tls-client-ca {{ca}}", 0),
@@ -75,3 +80,13 @@ def test_safe_or_waived_configuration_is_served(run, flags, drain_ms):
     result, served = run(flags)
 
     assert (result.exit_code, [config.drain_ms for config in served]) == (0, [drain_ms])
+
+
+@pytest.mark.parametrize("module", ["hiredis", "lupa"])
+def test_the_redis_port_names_its_missing_extra(run, monkeypatch, module):
+    monkeypatch.setitem(sys.modules, module, None)
+    result, served = run("--redis 127.0.0.1:0")
+
+    assert (result.exit_code, served) == (2, [])
+    assert "--redis needs hiredis and lupa: pip install 'raftlock[redis]'" in result.output
+    assert run("")[0].exit_code == 0

@@ -95,3 +95,10 @@ def test_an_advertised_address_is_compared_with_the_listener(
     member = Member(NodeId(1), "i", config.peer_address, advertised)
 
     assert ("client" in [found.port for found in mismatches(config, member)]) == warns
+
+
+def test_the_redis_port_needs_authentication_beyond_loopback():
+    assert open_ports(config_with(redis_address="0.0.0.0:6379")) == ["redis_address"]
+    assert not starts(redis_address="0.0.0.0:6379", **TLS)
+    assert starts(redis_address="0.0.0.0:6379", access="a")
+    assert starts(redis_address="127.0.0.1:6379")
