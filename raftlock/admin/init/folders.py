@@ -11,11 +11,11 @@ import msgspec
 from raftlock.admin.init import texts
 from raftlock.admin.init.authority import Issued, issue, load_authority, new_authority
 from raftlock.admin.init.files import Files, create_folders, replace_files
-from raftlock.admin.init.plan import InitError, Node, Plan
+from raftlock.admin.init.plan import OPTIONAL_PORTS, InitError, Node, Plan
 from raftlock.admin.init.texts import ADMIN
 from raftlock.replica.access.authorization import GATEWAY
 from raftlock.server.config.access_file import new_key, read_access
-from raftlock.server.config.addresses import split_advertised
+from raftlock.server.config.addresses import split_address
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.toml_file import read_file
 
@@ -94,21 +94,15 @@ class Folders:
         create_folders(self.out, {plan.folder_of(node): self._node_files(node) for node in new})
         replace_files(self.out / ADMIN, self._plan_files())
 
-    def read_etcd_ports(self) -> None:
+    def read_optional_ports(self) -> None:
         """Bring the plan up to date with the nodes' folders that are still here, which may have been edited."""
         nodes = list(self.plan.nodes)
         for index, node in enumerate(nodes):
             config = self.out / self.plan.folder_of(node) / CONFIG
             if not config.exists():
                 continue
-            try:
-                address = read_file(config).get("etcd_address")
-                port = split_advertised(str(address))[1] if address else 0
-            except ConfigError as error:
-                raise InitError(error.problem) from error
-            except ValueError as error:
-                raise InitError(f"{config}: etcd_address {error}") from error
-            nodes[index] = msgspec.structs.replace(node, etcd_port=port)
+            ports = {f"{name}_port": _port_in(config, f"{name}_address") for name in OPTIONAL_PORTS}
+            nodes[index] = msgspec.structs.replace(node, **ports)
         self.plan = msgspec.structs.replace(self.plan, nodes=tuple(nodes))
 
     def add_client(self, name: str) -> None:
@@ -210,3 +204,14 @@ class Folders:
 
 def _pair(name: str, issued: Issued) -> dict[str, bytes]:
     return {f"{name}.pem": issued.certificate_pem, f"{name}.key": issued.key_pem}
+
+
+def _port_in(config: Path, setting: str) -> int:
+    """Return the port of an address in a node's configuration, or 0 if it is not set."""
+    try:
+        address = read_file(config).get(setting)
+        return split_address(str(address))[1] if address else 0
+    except ConfigError as error:
+        raise InitError(error.problem) from error
+    except ValueError as error:
+        raise InitError(f"{config}: {setting} {error}") from error

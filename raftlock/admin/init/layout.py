@@ -71,17 +71,17 @@ def with_more_nodes(plan: Plan, text: str, shard: int) -> tuple[Plan, list[Node]
     return _checked(plan, nodes), new
 
 
-def with_etcd(plan: Plan, served: Sequence[Node], port: int) -> Plan:
-    """Return the plan in which these nodes serve etcd's API, each on its host's first free port from `port` on.
+def with_port(plan: Plan, served: Sequence[Node], name: str, port: int) -> Plan:
+    """Return the plan in which these nodes have an optional port, each on its host's first free port from `port` on.
 
     Only shard 0 has etcd's keys. Raise ValueError.
     """
-    nodes = list(plan.nodes)
+    nodes, ids = list(plan.nodes), {(node.shard, node.id) for node in served}
     for index, node in enumerate(nodes):
-        if node in served and node.shard == 0:
+        if (node.shard, node.id) in ids and (name != "etcd" or node.shard == 0):
             taken = {used for other in nodes if node.shares_host(other) for used in other.ports}
             free = next(one for one in count(port) if one not in taken)
-            nodes[index] = structs.replace(node, etcd_port=free)
+            nodes[index] = structs.replace(node, **{f"{name}_port": free})
     return _checked(plan, nodes)
 
 

@@ -15,6 +15,8 @@ from raftlock_wire.limits import MEMBERS_MAX, NODE_ID_MAX, SHARDS_MAX
 DATA_DIR = "data"
 PEER_OFFSET, HTTP_OFFSET = 10, 20
 """How far a node's other ports are above its client port, as with the defaults 7401, 7411 and 7421."""
+OPTIONAL_PORTS = {"etcd": "etcd's API", "redis": "Redis clients"}
+"""What each serves. A node has the field NAME_port, and its configuration the setting NAME_address."""
 NAME_SIZE_MAX = 253
 EXTRA_NAMES_MAX = 64
 DAYS_MAX = 3_650
@@ -38,12 +40,18 @@ class Node(Struct, frozen=True, forbid_unknown_fields=True):
     """Whether it is its shard's preferred leader."""
     etcd_port: int = 0
     """0 if it does not serve etcd's API."""
+    redis_port: int = 0
+
+    @property
+    def optional_ports(self) -> dict[str, int]:
+        """Return those of `OPTIONAL_PORTS` that it has."""
+        return {name: port for name in OPTIONAL_PORTS if (port := getattr(self, f"{name}_port"))}
 
     @property
     def ports(self) -> tuple[int, ...]:
-        """Return the client, peer and HTTP ports, and etcd's if it has one."""
+        """Return the client, peer and HTTP ports, and then the optional ones."""
         own = self.port, self.port + PEER_OFFSET, self.port + HTTP_OFFSET
-        return (*own, self.etcd_port) if self.etcd_port else own
+        return (*own, *self.optional_ports.values())
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -156,8 +164,9 @@ def _check_node(node: Node) -> None:
         raise ValueError(f"a node ID must be a number from 1 to {NODE_ID_MAX}, not {node.id}")
     if not 1 <= node.port <= (port_max := PORT_MAX - HTTP_OFFSET):
         raise ValueError(f"the port of node {node.id} must be from 1 to {port_max}")
-    if not 0 <= node.etcd_port <= PORT_MAX or node.etcd_port in node.ports[:3]:
-        raise ValueError(f"node {node.id} cannot use port {node.etcd_port} for etcd's API")
+    for name, port in node.optional_ports.items():
+        if not 0 < port <= PORT_MAX or node.ports.count(port) > 1:
+            raise ValueError(f"node {node.id} cannot use port {port} for {OPTIONAL_PORTS[name]}")
     if parse_host(node.host) != node.host:
         raise ValueError(f"write {node.host!r} as {parse_host(node.host)}")
 

@@ -4,13 +4,15 @@ import json
 import shlex
 from pathlib import Path
 
-from raftlock.admin.init.plan import Node, Plan
+from raftlock.admin.init.plan import OPTIONAL_PORTS, Node, Plan
 from raftlock.replica.access.authorization import GATEWAY, MAY
 from raftlock.replica.access.principals import digest_of
 from raftlock.server.config.gateway import HTTP_PORT
 from raftlock.transport.hosts import ip_of, is_loopback
 
 ADMIN = "admin"
+GATEWAY_REDIS_PORT = 7440
+"""Not a node's, so that a gateway can share its machine."""
 
 
 def _toml(value: object) -> str:
@@ -20,13 +22,16 @@ def _toml(value: object) -> str:
 
 def node_config(plan: Plan, node: Node) -> str:
     """Return a node's raftlock.toml."""
-    client, peer, http, *etcd = node.addresses
-    gateway = f'etcd_address = "{etcd[0]}"\n' if etcd else ""
+    client, peer, http, *others = node.addresses
+    optional = dict(zip(node.optional_ports, others, strict=True))
     listen = ""
     # On its own machine a name often resolves to a loopback address, where nobody else could connect.
     if ip_of(node.host) is None and not is_loopback(node.host):
         http = f"0.0.0.0:{node.ports[2]}"
         listen = 'listen_host = "0.0.0.0"  # on an IPv6 network "::", and [::] in http_address\n'
+        if node.redis_port:
+            optional["redis"] = f"0.0.0.0:{node.redis_port}"
+    gateway = "".join(f'{name}_address = "{address}"\n' for name, address in optional.items())
     peers = "".join(f"  {other.id}={other.addresses[1]}\n" for other in plan.nodes_of(node.shard))
     return f'''\
 # The configuration of raftlock {plan.describe(node)}. `raftlock config example` describes every setting.
@@ -91,8 +96,8 @@ def plan_file(plan: Plan) -> str:
     """Return the plan as TOML."""
     lines = ["# What `raftlock init` needs for --renew and --add. Nodes do not read this file."]
     left_out = {"nodes"} if plan.is_sharded else {"nodes", "shards", "shard", "leads"}
-    if not any(node.etcd_port for node in plan.nodes):
-        left_out.add("etcd_port")
+    used = {name for node in plan.nodes for name in node.optional_ports}
+    left_out |= {f"{name}_port" for name in OPTIONAL_PORTS.keys() - used}
     if not plan.gateways:
         left_out.add("gateways")
 
@@ -113,12 +118,14 @@ def _endpoints(plan: Plan) -> str:
 def gateway_script(plan: Plan) -> str:
     """Return a script that runs a gateway with the files in its own folder."""
     host = "127.0.0.1" if all(map(is_loopback, plan.gateways)) else "0.0.0.0"
+    has_redis = any(node.redis_port for node in plan.nodes)
+    redis = f" --redis {host}:{GATEWAY_REDIS_PORT}" if has_redis else ""
     mtls = '--tls-cert "$folder/gateway.pem" --tls-key "$folder/gateway.key" --tls-client-ca "$folder/client-ca.pem"'
     return f"""\
 # Runs a gateway: `sh start.sh [FLAGS]`. Those flags override these. See `raftlock gateway --help`.
 # Behind a load balancer, add --trusted-proxies with its address. On an IPv6 network, listen on [::].
 folder=$(dirname -- "$0")
-exec raftlock gateway --http {host}:{HTTP_PORT} \\
+exec raftlock gateway --http {host}:{HTTP_PORT}{redis} \\
   --endpoints {_endpoints(plan)} \\
   --tls-ca "$folder/ca.pem" --access-key-file "$folder/{GATEWAY}.apikey" --access "$folder/access.toml" \\
   --server-cert "$folder/gateway.pem" --server-key "$folder/gateway.key" \\

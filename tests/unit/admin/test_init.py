@@ -89,6 +89,8 @@ def test_hosts_as_people_type_them_give_valid_configurations(tmp_path, nodes, pe
         (("--renew", "--gateways", "g"), "exactly one of"),
         (("--renew", "--etcd"), "only to --nodes and --add"),
         (("--add", "a", "--shard", "1", "--etcd"), "only to shard 0"),
+        (("--renew", "--redis"), "--redis applies only to --nodes and --add"),
+        (("--nodes", "a,a", "--redis", "65535"), "cannot use port 65536 for Redis"),
         (("--renew", "--mtls"), "only to a new cluster"),
         (("--renew", "--shards", "2"), "back up and recover"),
         (("--nodes", "a", "--shard", "2"), "use --shards"),
@@ -220,6 +222,16 @@ def test_only_shard_0_serves_etcd(tmp_path):
     assert init(tmp_path, "--add", "b", "--shard", "1").exit_code == 0
 
     assert etcd_addresses(tmp_path) == ["a:7403", "", ""]
+
+
+def test_nodes_of_every_shard_and_the_gateways_serve_redis_clients(tmp_path):
+    flags = "--nodes", "a", "--shards", "2", "--etcd", "6379", "--redis", "--gateways", "g"
+    assert "etcd 6379, redis 6380)" in init(tmp_path, *flags).output
+    assert init(tmp_path, "--add", "10.0.0.2", "--shard", "1").exit_code == 0
+
+    addresses = [config(file)["redis_address"] for file in sorted(tmp_path.glob("*/raftlock.toml"))]
+    assert addresses == ["0.0.0.0:6380", "0.0.0.0:6381", "10.0.0.2:6380"]
+    assert "--redis 0.0.0.0:7440" in (tmp_path / "gateway" / "start.sh").read_text()
 
 
 def test_a_client_certificate_cannot_act_as_a_member(out):

@@ -2,7 +2,7 @@
 
 import contextlib
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -87,6 +87,15 @@ if TYPE_CHECKING:
     metavar="[PORT]",
     help="Serve etcd's API, on port 2379 or PORT. The nodes need the `etcd` extra. With --add, the default is as on the other nodes.",
 )
+@click.option(
+    "--redis",
+    "redis_port",
+    type=Integer(1, PORT_MAX),
+    is_flag=False,
+    flag_value="6379",
+    metavar="[PORT]",
+    help="Likewise for Redis lock clients, on port 6379 or PORT. Gateways use 7440.",
+)
 @json_option
 def init(
     nodes: str | None,
@@ -103,6 +112,7 @@ def init(
     data_dir: str | None,
     mtls: bool,
     etcd_port: int | None,
+    redis_port: int | None,
     as_json: bool,
 ) -> None:
     """Write the certificates and configuration of a secure cluster.
@@ -127,7 +137,7 @@ def init(
     """
     # Imported here, so that --help works in a client-only installation.
     from raftlock.admin.init.folders import Folders
-    from raftlock.admin.init.layout import with_etcd, with_first_nodes
+    from raftlock.admin.init.layout import with_first_nodes
     from raftlock.admin.init.plan import InitError, Plan, parse_client
 
     creates = nodes is not None or gateways is not None
@@ -146,22 +156,22 @@ def init(
         raise click.UsageError("--shard applies only to --add. To create a set, use --shards")
     if etcd_port and ((nodes is None and add is None) or shard):
         raise click.UsageError("--etcd applies only to --nodes and --add, and only to shard 0")
+    if redis_port and nodes is None and add is None:
+        raise click.UsageError("--redis applies only to --nodes and --add")
+    ports = {name: port for name, port in (("etcd", etcd_port), ("redis", redis_port)) if port}
     try:
         if nodes is not None:
             plan = Plan(data_dir=_data_dir(data_dir), mtls=mtls, shards=shards or 1)
             plan = _with_options(plan, extra_names, gateways, days)
             with _option("--nodes"):
                 plan = with_first_nodes(plan, nodes, replicas)
-            if etcd_port:
-                with _option("--etcd"):
-                    plan = with_etcd(plan, plan.nodes, etcd_port)
-            folders = Folders.create(out, plan)
+            folders = Folders.create(out, _with_ports(plan, plan.nodes, ports))
             names, text = _created(folders)
         else:
             folders = Folders.open(out)
             folders.plan = _with_options(folders.plan, extra_names, gateways, days)
             if add is not None:
-                names, text = _add(folders, add, shard, etcd_port)
+                names, text = _add(folders, add, shard, ports)
             elif add_client is not None:
                 with _option("--add-client"):
                     name = parse_client(add_client)
@@ -220,6 +230,15 @@ def _with_options(
     return replace(plan, extra_names=names, gateways=of_gateways, days=days or plan.days)
 
 
+def _with_ports(plan: Plan, served: Sequence[Node], ports: dict[str, int]) -> Plan:
+    from raftlock.admin.init.layout import with_port
+
+    for name, port in ports.items():
+        with _option(f"--{name}"):
+            plan = with_port(plan, served, name, port)
+    return plan
+
+
 def _path(path: Path) -> str:
     """Return a path as it is typed in a shell."""
     return printable(shlex.quote(str(path)))
@@ -232,8 +251,8 @@ def _describe(folders: Folders, nodes: list[Node] | tuple[Node, ...]) -> tuple[l
         "  {}  for {} (client port {}, peer {}, HTTP {}".format(
             _path(folders.out / name), node.host, *node.ports
         )
-        + (f", etcd {node.etcd_port})" if node.etcd_port else ")")
-        + (", preferred leader" if node.leads else "")
+        + "".join(f", {kind} {port}" for kind, port in node.optional_ports.items())
+        + ("), preferred leader" if node.leads else ")")
         for name, node in zip(names, nodes, strict=True)
     )
 
@@ -284,13 +303,15 @@ def _forming(plan: Plan) -> str:
 
 
 def _add(
-    folders: Folders, entries: str, shard: int | None, etcd_port: int | None
+    folders: Folders, entries: str, shard: int | None, ports: dict[str, int]
 ) -> tuple[list[str], str]:
-    from raftlock.admin.init.layout import with_etcd, with_more_nodes
+    from raftlock.admin.init.layout import with_more_nodes
 
-    folders.read_etcd_ports()
+    folders.read_optional_ports()
     before = folders.plan
-    etcd_port = etcd_port or min((n.etcd_port for n in before.nodes if n.etcd_port), default=0)
+    # Of each kind, the lowest port that another node has.
+    used = sorted((one for n in before.nodes for one in n.optional_ports.items()), reverse=True)
+    ports = dict(used) | ports
     if shard is None and before.is_sharded:
         raise click.UsageError(f"say which shard gets the node: --shard 0 to {before.shards - 1}")
     shard = shard or 0
@@ -302,10 +323,8 @@ def _add(
     flag = f" --shard {shard}" if before.is_sharded else ""
     with _option("--add"):
         plan, new = with_more_nodes(before, entries, shard)
-    if etcd_port:
-        with _option("--etcd"):
-            plan = with_etcd(plan, new, etcd_port)
-        new = [node for node in plan.nodes_of(shard) if node.id in {one.id for one in new}]
+    plan = _with_ports(plan, new, ports)
+    new = [node for node in plan.nodes_of(shard) if node.id in {one.id for one in new}]
     folders.add_nodes(plan, new)
     names, lines = _describe(folders, new)
     steps = []
