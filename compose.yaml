@@ -7,6 +7,7 @@
 #   raftlock status --endpoints 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 #   curl http://127.0.0.1:7421/statusz
 #   etcdctl --endpoints 127.0.0.1:7431,127.0.0.1:7432,127.0.0.1:7433 member list
+#   redis-cli -p 7441 SET nightly me NX PX 30000
 #
 # Clients are redirected to the leader's advertised address, which is recorded when the cluster is bootstrapped. The
 # simplest way to change it is to start over: `docker compose down --volumes` deletes the cluster and its data.
@@ -22,6 +23,7 @@ x-cluster: &cluster
   # There is no authentication, so anyone who can reach a node has full control. That is acceptable only because the ports
   # are published on 127.0.0.1. Before you publish them elsewhere, set up TLS and an access file (docs/security.md).
   RAFTLOCK_INSECURE: "true"
+  RAFTLOCK_REDIS_ADDRESS: 0.0.0.0:6379
 
 x-node: &node
   image: raftlock
@@ -55,7 +57,7 @@ services:
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n1}:7401"
       RAFTLOCK_PEER_ADDRESS: n1:7411
       RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n1}:7431"
-    ports: ["127.0.0.1:7401:7401", "127.0.0.1:7421:7421", "127.0.0.1:7431:7431"]
+    ports: ["127.0.0.1:7401:7401", "127.0.0.1:7421:7421", "127.0.0.1:7431:7431", "127.0.0.1:7441:6379"]
     volumes: ["data1:/var/lib/raftlock"]
   n2:
     <<: *node
@@ -65,7 +67,7 @@ services:
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n2}:7402"
       RAFTLOCK_PEER_ADDRESS: n2:7411
       RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n2}:7432"
-    ports: ["127.0.0.1:7402:7402", "127.0.0.1:7422:7421", "127.0.0.1:7432:7432"]
+    ports: ["127.0.0.1:7402:7402", "127.0.0.1:7422:7421", "127.0.0.1:7432:7432", "127.0.0.1:7442:6379"]
     volumes: ["data2:/var/lib/raftlock"]
   n3:
     <<: *node
@@ -75,7 +77,7 @@ services:
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7403"
       RAFTLOCK_PEER_ADDRESS: n3:7411
       RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7433"
-    ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421", "127.0.0.1:7433:7433"]
+    ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421", "127.0.0.1:7433:7433", "127.0.0.1:7443:6379"]
     volumes: ["data3:/var/lib/raftlock"]
   gateway:
     <<: *node
@@ -84,7 +86,7 @@ services:
     environment: *cluster
     # The image's check is a node's.
     healthcheck: {disable: true}
-    ports: ["127.0.0.1:7420:7420"]
+    ports: ["127.0.0.1:7420:7420", "127.0.0.1:7440:6379"]
     tmpfs: [/var/lib/raftlock]
 
 volumes:

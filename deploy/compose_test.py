@@ -25,6 +25,7 @@ PODMAN_COMPOSE = "podman-compose==1.6.0"
 CLIENT_PORTS = ("7401", "7402", "7403")
 HTTP_PORTS = ("7421", "7422", "7423")
 ETCD_PORTS = ("7431", "7432", "7433")
+REDIS_PORTS = ("7440", "7441", "7442", "7443")
 GATEWAY_PORT = 7420
 WITH_GATEWAY = ("--profile", "gateway")
 UP_TIMEOUT_S = 120
@@ -39,9 +40,9 @@ class Project:
         self._tag = tag
         self._file = folder / "compose.yaml"
         self._name = f"raftlock-compose-{os.getpid()}"
-        gateway_port, *ports = free_ports(10)
+        gateway_port, *ports = free_ports(14)
         self.gateway_url = f"http://127.0.0.1:{gateway_port}"
-        self.client_ports, self.etcd_ports, self.http_ports = ports[:3], ports[3:6], ports[6:]
+        self.client_ports, self.etcd_ports, self.http_ports = ports[:3], ports[3:6], ports[6:9]
         text = (ROOT / "compose.yaml").read_text().replace("image: raftlock\n", f"image: {tag}\n")
         for said, port in zip(CLIENT_PORTS + ETCD_PORTS, ports[:6], strict=True):
             text = re.sub(rf":{said}\b", f":{port}", text)
@@ -49,6 +50,8 @@ class Project:
             text = text.replace(
                 f'"127.0.0.1:{said}:{HTTP_PORT}"', f'"127.0.0.1:{port}:{HTTP_PORT}"'
             )
+        for said, port in zip(REDIS_PORTS, ports[9:], strict=True):
+            text = text.replace(f'"127.0.0.1:{said}:', f'"127.0.0.1:{port}:')
         text = text.replace(f"127.0.0.1:{GATEWAY_PORT}:", f"127.0.0.1:{gateway_port}:")
         self._file.write_text(text)
 

@@ -1,6 +1,7 @@
 """Wrong values are refused with a message that says what to do."""
 
 import pytest
+import yaml
 
 from tests.helm.control_plane import CHART, Refused
 from tests.helm.namespace import Namespace
@@ -20,6 +21,7 @@ REFUSALS = [
     ({"image": {}}, "Set image.repository"),
     ({"fullnameOverride": "1st"}, "beginning with a letter"),
     ({"config": {"tls_ca": "/ca"}}, "Remove config.tls_ca: the chart sets it from tls"),
+    ({"config": {"redis_address": "a:1"}}, "the chart sets it from redis.enabled"),
     ({"config": {"tls_client_ca": "/ca"}}, "probes"),
     ({"leaderPreference": {"prefer": [1], "avoid": [1]}}, "Node 1 is in both"),
     ({"access": {"file": "[keys"}}, "access.file is not valid TOML"),
@@ -80,3 +82,20 @@ def test_no_secret_is_generated_where_helm_cannot_see_the_old_ones(empty):
     with pytest.raises(Refused, match=r"supply your own Secret in access\.existingSecret"):
         empty.helm("template", tls=own)
     assert "kind: Secret" not in empty.helm("template", tls=own, access=own)
+
+
+def test_the_redis_port_is_served_by_nodes_and_gateways_to_clients_only(empty):
+    own, watcher = {"existingSecret": "mine"}, {"podSelector": {"matchLabels": {"app": "watcher"}}}
+    gateway = ON | {"keySecret": "key", "tls": {"existingSecret": "other"}}
+    values = {"tls": own, "access": own, "gateway": gateway}
+    assert "6379" not in empty.helm("template", **values)
+
+    text = empty.helm("template", redis=ON, networkPolicy={"monitoring": [watcher]}, **values)
+    found = [one for one in yaml.safe_load_all(text) if "6379" in str(one)]
+    policies = [one["spec"]["ingress"] for one in found if one["kind"] == "NetworkPolicy"]
+    peers = [rule["from"] for rules in policies for rule in rules if "6379" in str(rule["ports"])]
+
+    kinds = ["Deployment", "NetworkPolicy", "NetworkPolicy", "Service", "Service", "StatefulSet"]
+    assert sorted(one["kind"] for one in found) == kinds
+    assert text.count("0.0.0.0:6379") == text.count("containerPort: 6379") == 2
+    assert [({"podSelector": {}} in one, watcher in one) for one in peers] == [(True, False)] * 2

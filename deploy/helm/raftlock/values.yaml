@@ -130,6 +130,10 @@ gateway:
 etcd:
   enabled: false
 
+# Serve Redis lock clients on port 6379 of the nodes and gateways. Give Redlock clients only one Service's address.
+redis:
+  enabled: false
+
 # Ship the audit log to an object store.
 audit:
   # s3://BUCKET/PREFIX, with a separate prefix for each release. Its shards share it.
@@ -179,7 +183,7 @@ restore:
 # Only the nodes can reach the peer port.
 networkPolicy:
   enabled: true
-  # Who can reach the client, HTTP and etcd ports, as NetworkPolicy peers. The default is the release's namespace.
+  # Who can reach the client, HTTP, etcd and Redis ports, as NetworkPolicy peers. The default is the release's namespace.
   clients:
     - podSelector: {}
   # Who else can reach the HTTP port. The ServiceMonitor needs Prometheus to be listed here, for example as

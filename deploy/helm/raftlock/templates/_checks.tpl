@@ -22,6 +22,7 @@
 {{- $setByChart := dict
   "node_id" "the pod's ordinal" "peers" "replicas" "shard" "shards" "shard_peers" "shards" "data_dir" "persistence" "listen_host" "listenHost"
   "client_address" "the pod's name" "peer_address" "the pod's name" "http_address" "listenHost" "etcd_address" "etcd.enabled"
+  "redis_address" "redis.enabled"
   "tls_cert" "tls" "tls_key" "tls" "tls_ca" "tls" "access" "access" "drain_ms" "drainSeconds" "leader_preference" "leaderPreference"
   "audit_tier" "audit.store" "audit_region" "audit.region" "audit_endpoint" "audit.endpoint" }}
 {{- range $setting, $_ := .config }}

@@ -65,3 +65,8 @@ labels:
 {{- define "raftlock.asksApiServer" -}}
 {{- with .Values.access.serviceAccountTokens }}{{ if and .enabled (not .jwks) }}true{{ end }}{{ end }}
 {{- end }}
+
+{{/* The host of an address that listens on all interfaces. */}}
+{{- define "raftlock.anyHost" -}}
+{{ if eq .Values.listenHost "::" }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}

@@ -74,7 +74,10 @@ spec:
         - {name: RAFTLOCK_ETCD_ADDRESS, value: "{{ $host }}:2379"}
         {{- end }}
         - {name: RAFTLOCK_LISTEN_HOST, value: {{ quote .Values.listenHost }}}
-        - {name: RAFTLOCK_HTTP_ADDRESS, value: "{{ if eq .Values.listenHost "::" }}[::]{{ else }}0.0.0.0{{ end }}:7421"}
+        - {name: RAFTLOCK_HTTP_ADDRESS, value: "{{ include "raftlock.anyHost" . }}:7421"}
+        {{- if (.Values.redis).enabled }}
+        - {name: RAFTLOCK_REDIS_ADDRESS, value: "{{ include "raftlock.anyHost" . }}:6379"}
+        {{- end }}
         # A variable, so that commands in `kubectl exec` use it too.
         - {name: RAFTLOCK_TLS_CA, value: /etc/raftlock/tls/ca.crt}
         {{- with .Values.extraEnv }}
@@ -86,6 +89,9 @@ spec:
         - {name: https, containerPort: 7421}
         {{- if $servesEtcd }}
         - {name: etcd, containerPort: 2379}
+        {{- end }}
+        {{- if (.Values.redis).enabled }}
+        - {name: redis, containerPort: 6379}
         {{- end }}
       {{- include "raftlock.probes" . | nindent 6 }}
       resources:

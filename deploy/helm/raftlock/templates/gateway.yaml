@@ -40,7 +40,10 @@ spec:
             - --endpoints={{ include "raftlock.serviceHost" . }}:7401
             - --tls-ca=/etc/raftlock/nodes-ca/ca.crt
             - --access-key-file=/etc/raftlock/key/key
-            - --http={{ if eq .Values.listenHost "::" }}[::]{{ else }}0.0.0.0{{ end }}:7420
+            - --http={{ include "raftlock.anyHost" . }}:7420
+            {{- if (.Values.redis).enabled }}
+            - --redis={{ include "raftlock.anyHost" . }}:6379
+            {{- end }}
             - --server-cert=/etc/raftlock/tls/tls.crt
             - --server-key=/etc/raftlock/tls/tls.key
             - --access=/etc/raftlock/access/access.toml
@@ -51,6 +54,9 @@ spec:
           {{- end }}
           ports:
             - {name: https, containerPort: 7420}
+            {{- if (.Values.redis).enabled }}
+            - {name: redis, containerPort: 6379}
+            {{- end }}
           {{- include "raftlock.probes" . | nindent 10 }}
           resources:
             {{- toYaml $gateway.resources | nindent 12 }}
@@ -100,6 +106,9 @@ spec:
     {{- $labels | nindent 4 }}
   ports:
     - {name: https, port: 7420, targetPort: https}
+    {{- if (.Values.redis).enabled }}
+    - {name: redis, port: 6379, targetPort: redis}
+    {{- end }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -147,6 +156,11 @@ spec:
     - ports: [{port: 7420}]
       from:
         {{- toYaml . | nindent 8 }}
+  {{- end }}
+  {{- if and (.Values.redis).enabled .Values.networkPolicy.clients }}
+    - ports: [{port: 6379}]
+      from:
+        {{- toYaml .Values.networkPolicy.clients | nindent 8 }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -42,7 +42,7 @@ spec:
               {{- include "raftlock.releaseLabels" . | nindent 14 }}
               app.kubernetes.io/component: restore
         {{- end }}
-    - ports: [{port: 7401}, {port: 7421}{{ if .Values.etcd.enabled }}, {port: 2379}{{ end }}]
+    - ports: [{port: 7401}, {port: 7421}{{ if .Values.etcd.enabled }}, {port: 2379}{{ end }}{{ if (.Values.redis).enabled }}, {port: 6379}{{ end }}]
       from:
         # The nodes, gateways and jobs. This also keeps the list from being empty, which would admit everybody.
         - podSelector:

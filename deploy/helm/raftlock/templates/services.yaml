@@ -17,6 +17,9 @@ spec:
     {{- /* By name, so that it leads only to the pods that have such a port: those of shard 0. */}}
     - {name: etcd, port: 2379, targetPort: etcd}
     {{- end }}
+    {{- if (.Values.redis).enabled }}
+    - {name: redis, port: 6379, targetPort: redis}
+    {{- end }}
 {{- if include "raftlock.isSharded" . }}
 {{- /* For clients that cannot reach the pods by name. */}}
 {{- range $shard := until (include "raftlock.shards" . | int) }}
