@@ -16,7 +16,7 @@ COMMANDS = (
     *("throughput", "against", "calls", "compare", "interfaces", "etcd", "primitives"),
     *("turnover", "expiry", "scale", "soak", "failover", "clients", "shards", "regions"),
     *("http-load", "overload", "secured", "backup", "audit-bytes", "capacity", "accuracy", "plot"),
-    *("top", "page"),
+    *("redis-locks", "top", "page"),
 )
 
 try:

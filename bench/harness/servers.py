@@ -76,6 +76,7 @@ class Running:
     servers: Servers
     http: Sequence[str] = ()
     """The addresses of raftlock's HTTP API."""
+    redis: Sequence[str] = ()
 
 
 def free_ports(count: int) -> list[int]:

@@ -32,11 +32,13 @@ STATUS_TIMEOUT_S = 1.0
 
 
 @contextlib.contextmanager
-def nodes(folder: Path, places: Sequence[Place], *, gateways: bool = False) -> Iterator[Running]:
+def nodes(
+    folder: Path, places: Sequence[Place], *, gateways: bool = False, redis: bool = False
+) -> Iterator[Running]:
     """Run a new cluster. With `gateways`, its addresses are those of etcd's API."""
-    ports = iter(free_ports(4 * NODES))
-    client, peer, http, etcd = (
-        [f"{place.host}:{next(ports)}" for place in places] for _ in range(4)
+    ports = iter(free_ports(5 * NODES))
+    client, peer, http, etcd, resp = (
+        [f"{place.host}:{next(ports)}" for place in places] for _ in range(5)
     )
     commands = [
         [
@@ -44,6 +46,7 @@ def nodes(folder: Path, places: Sequence[Place], *, gateways: bool = False) -> I
             "--node-id", str(i + 1), "--data-dir", str(folder / f"node-{i + 1}"),
             "--client", client[i], "--peer", peer[i], "--http", http[i],
             *(("--etcd", etcd[i]) if gateways else ()),
+            *(("--redis", resp[i]) if redis else ()),
             "--insecure",  # in its own network namespace a node is not on loopback
         ]
         for i in range(NODES)
@@ -59,7 +62,7 @@ def nodes(folder: Path, places: Sequence[Place], *, gateways: bool = False) -> I
     with servers(commands, folder) as started:
         asyncio.run(until_ready(begin, Raftlock.name))
         asyncio.run(find_leader(client))
-        yield Running(etcd if gateways else client, started, http)
+        yield Running(etcd if gateways else client, started, http, resp if redis else ())
 
 
 class RaftlockWaiter:
