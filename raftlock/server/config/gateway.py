@@ -147,7 +147,7 @@ def gateway_config(flags: Mapping[str, Any], **of_a_client: Any) -> GatewayConfi
         values[setting.name] = setting.default if given is None else setting.parse(given)
         setting.check(values[setting.name])
     config = GatewayConfig(**values, **of_a_client)
-    check_ports(config)
+    check_ports(config.listeners)
     check_http_settings(config.http_host_patterns, config.http_connections_max)
     if config.server_cert or config.server_key or config.tls_client_ca:
         for name in ("server_cert", "server_key"):

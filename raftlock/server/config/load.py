@@ -20,7 +20,6 @@ from raftlock.transport.hosts import Networks, canonical, is_host, is_loopback
 
 if TYPE_CHECKING:
     from raftlock.audit.stores.put_options import PutOptions
-    from raftlock.server.config.gateway import GatewayConfig
 
 GATEWAY_PORTS = ("http_address", "etcd_address", "redis_address")
 """The settings of the ports that a gateway serves."""
@@ -86,7 +85,7 @@ class ServerConfig:
         if self.listen_host:
             check_host("listen_host", self.listen_host)
         check_http_settings(self.http_host_patterns, self.http_connections_max)
-        check_ports(self)
+        check_ports(self.listeners)
         try:
             _ = self.peer_list
         except ValueError as error:
@@ -218,12 +217,12 @@ class ServerConfig:
         return self.http_hosts.replace(",", " ").split()
 
 
-def check_ports(config: ServerConfig | GatewayConfig) -> None:
+def check_ports(listeners: Mapping[str, tuple[str, int]]) -> None:
     """Raise ConfigError if two listeners would share a port. Port 0 picks a free one."""
-    for (first, one), (name, other) in combinations(config.listeners.items(), 2):
+    for (first, one), (name, other) in combinations(listeners.items(), 2):
         hosts = {canonical(one[0]), canonical(other[0])}
         if 0 != one[1] == other[1] and (len(hosts) == 1 or "0.0.0.0" in hosts):
-            problem = f"{getattr(config, name)} is already used by {first}: each needs its own port"
+            problem = f"port {other[1]} is already used by {first}: each needs its own port"
             raise ConfigError(name, problem)
 
 
