@@ -6,7 +6,14 @@ import yaml
 
 from docs.generate import DOCS, table
 from raftlock.telemetry.logs import EVENTS
-from raftlock.telemetry.metrics import CLIENT_REASONS, HTTP_REASONS, METRICS, PEER_REASONS, Metric
+from raftlock.telemetry.metrics import (
+    CLIENT_REASONS,
+    HTTP_REASONS,
+    METRICS,
+    PEER_REASONS,
+    REDIS_REASONS,
+    Metric,
+)
 
 ALERTS = DOCS.parent / "deploy" / "alerts.yml"
 
@@ -28,7 +35,12 @@ def _metric(metric: Metric) -> tuple[str, str, str]:
 
 def _reasons() -> list[tuple[str, str, str]]:
     ports: dict[tuple[str, str], list[str]] = {}
-    by_port = {"client": CLIENT_REASONS, "peer": PEER_REASONS, "HTTP": HTTP_REASONS}
+    by_port = {
+        "client": CLIENT_REASONS,
+        "peer": PEER_REASONS,
+        "HTTP": HTTP_REASONS,
+        "Redis": REDIS_REASONS,
+    }
     for port, reasons in by_port.items():
         for reason in reasons.items():
             ports.setdefault(reason, []).append(port)

@@ -81,6 +81,7 @@ EVENTS = {
     "http_request": "Debug level: an HTTP request from `address` was answered.",
     "shard_unreachable": "A gateway has no link to a `shard`, or reaches no leader there. A node's gateway uses the other shards' peer ports. Rate-limited.",
     "http_refused": "An HTTP request was refused. `reason` is `overloaded` or `host`. Rate-limited.",
+    "redis_failed": "A bug in the Redis port. The client got `UNKNOWN`.",
     "http_failed": "A bug in an HTTP handler. The client got status 500 with the `request_id`.",
     "failed": "The node exits because of a bug, a disk error or an unusable data directory.",
     "stopping": "The node received a signal to stop. It keeps serving for `drain_ms`.",

@@ -171,6 +171,11 @@ METRICS = (
     Metric("raftlock_http_withdrawals_in_progress", _G, "Acquires being cancelled because their HTTP client disconnected."),
     Metric("raftlock_http_connections", _G, "Open HTTP connections."),
     Metric("raftlock_http_connections_refused_total", _C, "HTTP connections refused or dropped.", ("reason",)),
+    # Redis
+    Metric("raftlock_redis_commands_total", _C, "Redis commands answered. `result` is `ok` or the error's code.", ("command", "result")),
+    Metric("raftlock_redis_command_duration_seconds", _H, "Duration of Redis commands.", ("command",)),
+    Metric("raftlock_redis_connections", _G, "Open Redis connections."),
+    Metric("raftlock_redis_connections_refused_total", _C, "Redis connections refused or dropped.", ("reason",)),
 )  # fmt: skip
 
 BY_NAME = {metric.name: metric for metric in METRICS}
@@ -242,3 +247,12 @@ HTTP_REASONS = {
     "silent": _HALF_OPEN.format(30),
 }
 """The same for HTTP connections. Closing an idle keep-alive connection is not counted."""
+REDIS_REASONS = {
+    **{reason: HTTP_REASONS[reason] for reason in ("limit", "proxy_header", "tls", "silent")},
+    "slow": "a command took more than 10 s to arrive",
+    "bad_resp": "malformed or oversized input",
+    "pipeline": "over 1 MiB of unanswered commands",
+    "unread": _UNREAD,
+    "memory": "the port's largest buffers, while all exceed 64 MiB",
+}
+"""The same for Redis connections."""

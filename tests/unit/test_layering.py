@@ -115,6 +115,9 @@ PURE = [
     "raftlock/client/core",
     "raftlock/client/health.py",
     "raftlock/gateways/core",
+    "raftlock/gateways/redis/commands.py",
+    "raftlock/gateways/redis/resp.py",
+    "raftlock/gateways/redis/view.py",
     "raftlock/storage",
     "raftlock/audit/segments",
     "raftlock/telemetry",
@@ -289,7 +292,7 @@ def test_only_the_command_line_imports_click() -> None:
 
 def test_the_gateways_cluster_client_knows_no_port() -> None:
     """HTTP, the web page and etcd's API can therefore all share it."""
-    ports = tuple(f"raftlock.gateways.{name}" for name in ("http", "web", "etcd", "net"))
+    ports = tuple(f"raftlock.gateways.{name}" for name in ("http", "web", "etcd", "redis", "net"))
     folders = (f"raftlock/gateways/{name}" for name in ("core", "cluster", "merge"))
     files = [file for folder in folders for file in files_of(folder)]
 

@@ -301,11 +301,19 @@ class MaybeReleased(answers.NotHeld, kw_only=True):
     """A repeated RELEASE found its grant gone, which an attempt without an answer may have caused."""
 
 
+class MaybeChanged(Answer, kw_only=True):
+    """A repeated CHANGE_TTL found another rev or no lease, although an attempt without an answer may have succeeded."""
+
+
 def outcome_of(call: Call, answer: Answer) -> Answer | NotServed:
     """Return what the last attempt's refusal says about the whole call."""
     if may_have_effect(call, answer):
         return NotServed(unknown=True, why=refusal_of(answer).why)
-    if isinstance(answer, answers.NotHeld) and call.attempts > call.refused_attempts + 1:
+    is_repeated = call.attempts > call.refused_attempts + 1
+    is_outdated = answer.status in (Status.HELD, Status.NOT_HELD, Status.ENDING)
+    if is_repeated and is_outdated and call.code == Op.CHANGE_TTL:
+        return MaybeChanged(id=answer.id, status=answer.status)
+    if is_repeated and isinstance(answer, answers.NotHeld):
         if call.code == Op.FORCE_RELEASE:
             return NotServed(unknown=True, why="the lock has ended, perhaps by this request")
         if call.code == Op.RELEASE and not isinstance(answer, answers.ForcedOut):

@@ -18,6 +18,9 @@ from raftlock_wire.limits import CLIENT_SILENCE_MS, HTTP_HEADER_TIMEOUT_S
 class Guarded(asyncio.Protocol):
     """The protocol of an admitted connection."""
 
+    expects_headers = True
+    """Whether a new connection must send a request soon."""
+
     def __init__(self, guard: Guard) -> None:
         self.guard = guard
         self.transport = guard.transport
@@ -35,11 +38,13 @@ class Guards:
         make_protocol: Callable[[Guard], Guarded],
         refused: Callable[[str, str, str], None],
         connections_max: int,
+        protocol: str = "HTTP",
     ) -> None:
         """`refused` is called with the address, a metric label and a message for each refused or dropped connection."""
         self.make_protocol = make_protocol
         self.refused = refused
         self._connections_max = connections_max
+        self._protocol = protocol
         self._open: set[Guard] = set()
         self.evictable: OrderedDict[Guard, None] = OrderedDict()
         """Connections without a complete request, oldest first."""
@@ -54,7 +59,8 @@ class Guards:
     def admit(self, guard: Guard) -> bool:
         """Register a connection. Return False if there is no room for it."""
         if len(self._open) >= self._connections_max and not self.evict():
-            self.refused(guard.address, "limit", f"all {len(self._open)} HTTP connections are busy")
+            why = f"all {len(self._open)} {self._protocol} connections are busy"
+            self.refused(guard.address, "limit", why)
             return False
         self._open.add(guard)
         self.evictable[guard] = None
@@ -65,7 +71,7 @@ class Guards:
         if not self.evictable:
             return False
         guard = next(iter(self.evictable))
-        why = "an idle HTTP connection is closed to make room for a new one"
+        why = f"an idle {self._protocol} connection is closed to make room for a new one"
         self.refused(guard.address, "limit", why)
         self.forget(guard)
         guard.transport.abort()
@@ -106,8 +112,9 @@ class Guard(asyncio.Protocol, Proxied):
         self.certificate_name = shown_name(transport)
         # Detect a vanished client host, so that its acquire is withdrawn as after a disconnect.
         tune(transport, silence_ms=CLIENT_SILENCE_MS)
-        self.inner = self._guards.make_protocol(self)
-        self.expect_headers()
+        self.inner = inner = self._guards.make_protocol(self)
+        if inner.expects_headers:
+            self.expect_headers()
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""

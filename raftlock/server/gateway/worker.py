@@ -79,7 +79,7 @@ class Worker:
 
             self._access = AccessFile(order.access)
             self._authenticator.allow(self._access.access)
-        ports = bool(order.http_fds) + bool(order.etcd_fds)
+        ports = bool(order.http_fds) + bool(order.etcd_fds) + bool(order.redis_fds)
         room = gateway_connections_max(ports=ports, tls=bool(order.tls_cert))
         self._connections_max = min(order.connections_max, room)
         warn = LogThrottle().warn
@@ -98,6 +98,7 @@ class Worker:
         self._listeners: list[Listener] = []
         self._stops: dict[str, Callable[[], Awaitable[None]]] = {}
         self._all_samples = self._samples
+        self._redis_samples: Callable[[], Samples] = dict
 
     def _new_connector(self) -> LinkConnector:
         tls, authenticates = self._certificates.to_members, bool(self._order.access)
@@ -133,9 +134,9 @@ class Worker:
         if not serving.cancelled():
             serving.result()
         router, stops = self._backend.router, self._stops
-        # etcd's clients have no use for a refusal, and move on when their connection closes.
-        etcd = [stops.pop("etcd")()] if "etcd" in stops else []
-        await asyncio.gather(router.withdraw(within_s=FINISH_TIMEOUT_S), *etcd)
+        # etcd's and Redis's clients have no use for a refusal, and move on when their connection closes.
+        early = [stops.pop(name)() for name in ("etcd", "redis") if name in stops]
+        await asyncio.gather(router.withdraw(within_s=FINISH_TIMEOUT_S), *early)
         for listener in self._listeners:
             listener.close()
         await asyncio.gather(router.stop(), *(stop() for stop in stops.values()))
@@ -169,6 +170,12 @@ class Worker:
                 connections_max=self._connections_max,
             )
             await self._listen("etcd", etcd, order.etcd_fds, certificates.for_etcd)
+        if order.redis_fds:
+            from raftlock.gateways.redis.server import RedisServer
+
+            redis = RedisServer(backend, self._connections_max)
+            self._redis_samples = redis.samples
+            await self._listen("redis", redis, order.redis_fds, certificates.for_clients)
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD)
         _write(SERVING)
@@ -211,6 +218,7 @@ class Worker:
         channels = links.channels.values() or [links.first]
         return {
             **self._authenticator.samples(),
+            **self._redis_samples(),
             "raftlock_gateway_cpu_seconds_total": {(): time.process_time()},
             "raftlock_gateway_resident_memory_bytes": {(): resident_size()},
             "raftlock_gateway_link_up": {

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftlock.gateways.etcd.net.calls import Calls
-from raftlock.gateways.etcd.net.memory import Memory
 from raftlock.gateways.etcd.rpc import Peer
 from raftlock.gateways.net.guard import Guard, Guarded, Guards
+from raftlock.gateways.net.memory import Memory
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,10 +12,10 @@ from raftlock.gateways.etcd.net.grpc_api import GrpcApi, is_grpc
 from raftlock.gateways.etcd.net.http1 import Http1Connection
 from raftlock.gateways.etcd.net.http2 import Http2Connection, Http2Stream
 from raftlock.gateways.etcd.net.json_api import JsonApi
-from raftlock.gateways.etcd.net.memory import Memory
 from raftlock.gateways.etcd.rpc import Services
 from raftlock.gateways.net.guard import Guard, Guarded, Guards
 from raftlock.gateways.net.hosts import HostCheck
+from raftlock.gateways.net.memory import Memory
 
 ALPN_PROTOCOLS = ("h2", "http/1.1")
 
@@ -47,7 +47,7 @@ class Server:
         self._json = JsonApi(services, hosts, self.refused)
         limit = connections_max
         guards = Guards(lambda guard: _Switch(guard, self._connection), self.refused, limit)
-        self.port = Port(guards, Memory(), Calls(), self.refused)
+        self.port = Port(guards, Memory(limits.MEMORY_SIZE_MAX), Calls(), self.refused)
 
     def incoming(self) -> asyncio.Protocol:
         """Create the protocol for a new connection."""

@@ -2,8 +2,6 @@
 
 from typing import Protocol
 
-from raftlock.gateways.etcd.net import limits
-
 
 class Holder(Protocol):
     """A connection."""
@@ -18,7 +16,8 @@ class Memory:
     Refusing newcomers instead would let one client that never reads lock out all others.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, size_max: int) -> None:
+        self._size_max = size_max
         self.size = 0
         self._sizes: dict[Holder, int] = {}
 
@@ -28,7 +27,7 @@ class Memory:
         self.size += size - sizes.pop(holder, 0)
         if size:
             sizes[holder] = size
-        while self.size > limits.MEMORY_SIZE_MAX:
+        while self.size > self._size_max:
             largest = max(sizes, key=sizes.__getitem__)
             held = sizes.pop(largest)
             self.size -= held
