@@ -69,6 +69,7 @@ nav:
       - Concepts and guarantees: concepts.md
       - Comparison: comparison.md
       - Moving from etcd: etcd.md
+      - Moving from Redis: redis.md
   - Take locks:
       - Python: python.md
       - JavaScript: javascript.md

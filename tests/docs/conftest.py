@@ -11,6 +11,7 @@ from tests.e2e.conftest import Cluster
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes for one module. Modules share none: the pages leave locks behind that the examples would meet."""
     running = Cluster(tmp_path_factory.mktemp("cluster"))
+    running.serve_redis()
     try:
         running.start_all()
         yield running

@@ -83,6 +83,7 @@ def on_cluster(text: str, cluster: Cluster) -> str:
     """Replace the addresses of `make cluster` by those of the test's cluster."""
     for node_id in cluster.ids:
         text = text.replace(f"127.0.0.1:{7400 + node_id}", cluster.endpoint(node_id))
+        text = text.replace(f"127.0.0.1:{7440 + node_id}", cluster.redis(node_id))
         text = text.replace(
             f"127.0.0.1:{7420 + node_id}", cluster.http(node_id).removeprefix("http://")
         )
@@ -149,6 +150,9 @@ def used_cluster(shared_cluster: Cluster) -> Cluster:
     until = time.monotonic() + 60
     while not was_at(Moment(index=5), shared_cluster.folder / "node-1"):
         assert time.monotonic() < until, "node 1 has no record of index 5"
+        time.sleep(0.05)
+    while shared_cluster.get(1, "/readyz")[0] != 200:
+        assert time.monotonic() < until, "node 1 has not opened its Redis port"
         time.sleep(0.05)
     return shared_cluster
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from redis import Redis
 
 from raftlock.cli.commands.cluster.dev.layout import PORTS_PER_SHARD
 from raftlock.client.async_client import fetch_status
@@ -86,11 +87,13 @@ def test_a_killed_node_comes_back_and_sigterm_ends_all(tmp_path: Path) -> None:
 
 
 def test_a_set_has_formed_when_it_is_ready_and_a_killed_shard_comes_back(tmp_path: Path) -> None:
-    port = base_port(shards=2)
-    with dev(tmp_path, port, "--shards", "2", "--etcd", "--json") as process:
+    port = base_port(shards=3)  # the Redis port follows the last shard's
+    with dev(tmp_path, port, "--shards", "2", "--etcd", "--redis", "--json") as process:
         *_, leads, last = lines_until(process, r'\{"event": "cluster ready')
         ready = json.loads(last)
         statuses = [asyncio.run(fetch_status(one, timeout=60)) for one in ready["endpoints"]]
+        with Redis("127.0.0.1", port + 80) as redis:
+            acquired = [redis.set(name, "me", nx=True, ex=600) for name in "abcdefgh"]
         os.kill(statuses[1].pid, signal.SIGKILL)
         lines_until(process, r'\{"event": "shard 1 node 1 back')
         process.send_signal(signal.SIGTERM)
@@ -98,6 +101,7 @@ def test_a_set_has_formed_when_it_is_ready_and_a_killed_shard_comes_back(tmp_pat
 
     assert ready["shards"] == [[f"127.0.0.1:{port}"], [f"127.0.0.1:{port + 40}"]]
     assert (ready["etcd"], code) == ([f"127.0.0.1:{port + 30}"], 0)
+    assert (ready["redis"], acquired) == ([f"127.0.0.1:{port + 80}"], [True] * 8)
     assert [status.shard for status in statuses] == [0, 1]
     assert statuses[0].set_id == statuses[1].set_id != ""
     assert "shard 1 node 1 leads" in leads
