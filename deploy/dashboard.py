@@ -147,6 +147,17 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
         ),
     ),
     (
+        "Redis clients",
+        (
+            Panel("Redis commands", "ops", "A lock that is not acquired counts as ok.", ((rate("raftlock_redis_commands_total", "command, result"), "{{command}} {{result}}"),)),
+            latency("Redis latency", "raftlock_redis_command_duration_seconds", "", "command"),
+            Panel("Redis connections", "short", "Open, and refused or dropped each second.", (
+                (now("raftlock_redis_connections", "instance"), "{{instance}}"),
+                (rate("raftlock_redis_connections_refused_total", "reason"), "refused: {{reason}}"),
+            )),
+        ),
+    ),
+    (
         "WAL and disk",
         (
             latency("Fsync latency", "raftlock_wal_sync_duration_seconds", "Every acquire waits for it on a majority."),
