@@ -46,6 +46,8 @@ GC_THRESHOLD = 20_000
 ACCEPTS_MAX = 16
 """Connections in one iteration of the event loop. A busy worker's iterations are long, and a balancer
 opens a connection for each request that finds none idle."""
+PORTS_MAX = 3
+"""HTTP, etcd and Redis."""
 RELOAD_EVERY_S = 1.0
 FINISH_TIMEOUT_S = 3.0
 """How long a stopping worker lets requests finish. One that it cuts off has an unknown outcome."""
@@ -285,7 +287,7 @@ def main(encoded_order: str, states: SimpleQueue[bytes]) -> int:
     )
     # The code that reloads files is the node's, and its lines must not pass for the node's own.
     NODE_LOG.name = log.name
-    raise_file_limit(2 * order.connections_max, tls=bool(order.tls_cert))
+    raise_file_limit(PORTS_MAX * order.connections_max, tls=bool(order.tls_cert), ports=PORTS_MAX)
     try:
         uvloop.run(_run(order, states))
     except (OSError, ConfigError) as error:

@@ -12,7 +12,7 @@ GATEWAY_FILES_OWN = 128
 SHARED_MIN = 16
 """The number of connections that a node accepts however low its limit is."""
 TLS_PORTS = 2
-"""The client and peer ports of a node, or the HTTP and etcd ports of a gateway."""
+"""The client and peer ports of a node."""
 
 
 def clients_max(*, files: int, tls: bool) -> int:
@@ -39,12 +39,12 @@ def gateway_connections_max(*, ports: int, tls: bool) -> int:
     )
 
 
-def raise_file_limit(connections: int, *, tls: bool) -> None:
+def raise_file_limit(connections: int, *, tls: bool, ports: int = TLS_PORTS) -> None:
     """Raise the soft limit on open files to what the connections may need, up to the hard limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = connections + FILES_OWN
     if tls:
-        wanted += TLS_PORTS * limits.TLS_HANDSHAKES_MAX
+        wanted += ports * limits.TLS_HANDSHAKES_MAX
     if hard != resource.RLIM_INFINITY:
         wanted = min(wanted, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
