@@ -139,6 +139,9 @@ class Session:
                 source = cached
             keys, call = words[:count], partial(commands.execute, view)
             declared.update(map(name_of, keys[:CLAIMS_MAX]))
+            if count == 1:
+                # Most such scripts release or extend, and a run that is wasted costs more than a read.
+                view.require(name_of(keys[0]))
             running = self._in_turn(caller, partial(lua.run, source, keys, words[count:], call))
             self._cache.add(caller.principal, source)
             return await running

@@ -99,6 +99,12 @@ class View:
             self.used[name] = self._found.get(name)
         return self.written.get(name, self.used[name])
 
+    def require(self, name: str) -> None:
+        """Discard this run unless a key has been read. The executor then reads the declared keys."""
+        if name not in self._found:
+            self.has_guessed = True
+            raise Refusal(f"TRYAGAIN {name!r} has not been read")
+
     def has(self, name: str) -> bool:
         """Return whether a key exists."""
         return self._current(name) is not None

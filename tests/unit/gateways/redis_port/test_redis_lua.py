@@ -10,6 +10,8 @@ from redis.lock import Lock
 
 from raftlock.gateways.redis import lua
 from raftlock.gateways.redis.replies import OK, Refusal, ReplyError, Status
+from tests.unit.gateways.redis_port.kit import RELEASE, Port
+from tests.unit.gateways.rig import simulated
 
 UNKNOWN = "ERR Unknown Redis command called from script"
 
@@ -112,6 +114,16 @@ def test_extension_of_redis_py_adds_to_the_remaining_time():
 
     assert lua.run(Lock.LUA_EXTEND_SCRIPT.encode(), [b"k"], [b"token", b"1000", b"0"], record) == 1
     assert sent == [[b"get", b"k"], [b"pttl", b"k"], [b"pexpire", b"k", b"1400"]]
+
+
+@simulated
+async def test_a_checked_release_runs_its_script_once(monkeypatch):
+    redis, runs, real = Port().connect(), [], lua.run
+    monkeypatch.setattr(lua, "run", lambda *given: runs.append(given) or real(*given))
+    await redis("SET", "r", "v", "NX", "PX", 10_000)
+
+    assert await redis("EVAL", RELEASE, 1, "r", "v") == 1
+    assert len(runs) == 1
 
 
 @pytest.mark.parametrize("error", [Refusal("NO never"), LookupError("not read yet")])
