@@ -17,7 +17,7 @@ class Memory:
     """
 
     def __init__(self, size_max: int) -> None:
-        self._size_max = size_max
+        self.size_max = size_max
         self.size = 0
         self._sizes: dict[Holder, int] = {}
 
@@ -27,7 +27,7 @@ class Memory:
         self.size += size - sizes.pop(holder, 0)
         if size:
             sizes[holder] = size
-        while self.size > self._size_max:
+        while self.size > self.size_max:
             largest = max(sizes, key=sizes.__getitem__)
             held = sizes.pop(largest)
             self.size -= held

@@ -163,8 +163,8 @@ async def test_a_handler_waits_for_a_json_client_that_does_not_read(toys):
 
 
 @pytest.mark.parametrize("hoard", ["responses", "calls", "json request", "json response"])
-async def test_when_memory_is_short_the_largest_holder_is_dropped(toys, monkeypatch, hoard):
-    monkeypatch.setattr(limits, "MEMORY_SIZE_MAX", 500_000)
+async def test_when_memory_is_short_the_largest_holder_is_dropped(toys, hoard):
+    toys.server.port.memory.size_max = 500_000
     honest = await toys.http2()
     honest.begin("/toy/Lock", prefixed(b""))
     await until(lambda: toys.waiting)
