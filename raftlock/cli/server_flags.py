@@ -18,7 +18,7 @@ from raftlock.server.config.toml_file import read_file
 EXTRAS = {
     # Looking for a submodule raises if its parent is missing.
     "etcd": ("ngh2 and protobuf", ("ngh2", "google", "google.protobuf")),
-    "redis": ("hiredis and lupa", ("hiredis", "lupa")),
+    "redis": ("lupa", ("lupa",)),
 }
 """The packages and modules that each optional port needs."""
 

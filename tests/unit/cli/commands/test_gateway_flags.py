@@ -82,11 +82,10 @@ def test_safe_or_waived_configuration_is_served(run, flags, drain_ms):
     assert (result.exit_code, [config.drain_ms for config in served]) == (0, [drain_ms])
 
 
-@pytest.mark.parametrize("module", ["hiredis", "lupa"])
-def test_the_redis_port_names_its_missing_extra(run, monkeypatch, module):
-    monkeypatch.setitem(sys.modules, module, None)
+def test_the_redis_port_names_its_missing_extra(run, monkeypatch):
+    monkeypatch.setitem(sys.modules, "lupa", None)
     result, served = run("--redis 127.0.0.1:0")
 
     assert (result.exit_code, served) == (2, [])
-    assert "--redis needs hiredis and lupa: pip install 'raftlock[redis]'" in result.output
+    assert "--redis needs lupa: pip install 'raftlock[redis]'" in result.output
     assert run("")[0].exit_code == 0
