@@ -107,6 +107,7 @@ class Executor:
         """Return several keys as they were at one moment, although each takes a read of its own.
 
         A key that shows the same version before and after the absent ones are read has had it all the while.
+        Absence has no version: several absent keys are only read twice, which misses a lock that came and went between.
         """
         names = sorted(names)
         for _ in range(RUNS_MAX):

@@ -11,6 +11,8 @@ from raftlock.gateways.redis.replies import Reply, ReplyError, Status
 COMMAND_SIZE_MAX = 128 << 10
 """Of a command's arguments, and of all those of a transaction."""
 LINE_SIZE_MAX = 16 << 10
+WORD_SIZE = 64
+"""The memory that an argument takes beyond its bytes."""
 _HEADER = re.compile(rb"([*$])([0-9]{1,18})\r\n").match
 _HEADER_SIZE_MAX = 21
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
@@ -38,7 +40,7 @@ class Parser:
     @property
     def size(self) -> int:
         """Return about how many bytes are held. It is 0 only between commands."""
-        return len(self.unparsed) + self._size + self._count
+        return len(self.unparsed) + self._size + WORD_SIZE * self._count
 
     def next(self) -> list[bytes] | None:
         """Return the next command, which may be empty, or None if it is incomplete. Raise BadInput."""

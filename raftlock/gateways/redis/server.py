@@ -11,7 +11,7 @@ from raftlock.gateways.backend import Backend
 from raftlock.gateways.net.guard import Guard, Guarded, Guards
 from raftlock.gateways.net.memory import Memory
 from raftlock.gateways.redis.replies import ReplyError
-from raftlock.gateways.redis.resp import BadInput, Parser, Response, encode
+from raftlock.gateways.redis.resp import WORD_SIZE, BadInput, Parser, Response, encode
 from raftlock.gateways.redis.scripts import ScriptCache, ScriptQueue
 from raftlock.gateways.redis.session import KNOWN, Session
 from raftlock.telemetry import logs
@@ -99,6 +99,8 @@ class Connection(Guarded):
         self._writable = asyncio.Event()
         self._writable.set()
         self._is_over = False
+        self._held_size = 0
+        """The memory of the command in progress and of the transaction."""
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
@@ -144,11 +146,13 @@ class Connection(Guarded):
     async def _answer(self, command: list[bytes]) -> None:
         self.guard.protect()
         began_s = time.monotonic()
+        self._held_size += sum(map(len, command)) + WORD_SIZE * len(command)
         reply = await self._session.answer(command)
         # No `await` may come between a grant and its reply, or a hang-up would leave the lock held.
         self._send(reply)
         self._server.count(command[0], reply, time.monotonic() - began_s)
         self.guard.may_evict()
+        self._held_size = self._session.size
         self._report()
 
     def _send(self, reply: Response) -> None:
@@ -156,7 +160,7 @@ class Connection(Guarded):
             self.transport.write(encode(reply, is_resp3=self._session.is_resp3))
 
     def _report(self) -> None:
-        size = self._parser.size + self._session.size + self.transport.get_write_buffer_size()
+        size = self._parser.size + self._held_size + self.transport.get_write_buffer_size()
         self._server.memory.report(self, size)
 
     def _drop_later(self, reason: str, why: str) -> None:

@@ -12,7 +12,7 @@ from raftlock.gateways.redis import commands, lua
 from raftlock.gateways.redis.commands import ARGUMENTS_MAX, SYNTAX, check_arity, integer, shown
 from raftlock.gateways.redis.executor import Executor
 from raftlock.gateways.redis.replies import OK, Refusal, Reply, ReplyError, Status
-from raftlock.gateways.redis.resp import COMMAND_SIZE_MAX, Aborted, Response
+from raftlock.gateways.redis.resp import COMMAND_SIZE_MAX, WORD_SIZE, Aborted, Response
 from raftlock.gateways.redis.scripts import ScriptCache, ScriptQueue
 from raftlock.gateways.redis.view import View, name_of, unsupported, version_of
 from raftlock_wire.limits import CLAIMS_MAX
@@ -63,7 +63,7 @@ class Session:
     @property
     def size(self) -> int:
         """Return about how many bytes are held for a transaction."""
-        return 0 if (held := self._transaction) is None else held.size + 64 * held.words
+        return 0 if (held := self._transaction) is None else held.size + WORD_SIZE * held.words
 
     async def answer(self, command: list[bytes]) -> Response:
         """Return the reply to a command, which may be an error."""
@@ -142,9 +142,10 @@ class Session:
             if count == 1:
                 # Most such scripts release or extend, and a run that is wasted costs more than a read.
                 view.require(name_of(keys[0]))
-            running = self._in_turn(caller, partial(lua.run, source, keys, words[count:], call))
-            self._cache.add(caller.principal, source)
-            return await running
+            reply = await self._in_turn(caller, partial(lua.run, source, keys, words[count:], call))
+            if name.upper() == b"EVAL":
+                self._cache.add(caller.principal, source)
+            return reply
 
         return script if command[0].upper() in _SCRIPTS else plain
 
