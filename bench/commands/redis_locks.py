@@ -139,12 +139,12 @@ def run(options: argparse.Namespace) -> int:
         for order in interleaved(list(systems), options.rounds):
             for name in order:
                 rounds[name].append(measure(name, options.seconds))
-    ours, theirs = rows = [
+    rows: list[dict[str, Any]] = [
         median_round(found, lambda one: one["per_second"])
         | {"spread": spread([one["per_second"] for one in found])}
         for found in rounds.values()
     ]
-    ratio = ours["per_second"] / theirs["per_second"]
+    ratio = rows[0]["per_second"] / rows[1]["per_second"]
     print(records_table(COLUMNS, rows))
     print(f"ratio {ratio:.2f}, target {TARGET}; Redis {peer.version}; {machine_line()}")
     write(options, {"systems": rows, "ratio": ratio, "redis": peer.version})

@@ -68,6 +68,7 @@ class Conductor:
             planted=options.planted,
             snapshot_log_size=log_size,
             etcd=True,
+            redis=True,
             shards=options.shards,
         )
         self._processes: dict[subprocess.Popen[bytes], Path] = {}
@@ -141,7 +142,7 @@ class Conductor:
             self._spawn(
                 *self._program, *common, "--seed", str(options.seed), "--name", f"w{number}",
                 "--clients", str(options.clients), "--raw", "3", "--shards", str(options.shards),
-                *http,
+                *http, "--redis", ",".join(place.redis for place in places),
             )
             for number in range(options.workers)
         ]  # fmt: skip

@@ -29,7 +29,8 @@ class SeparateGateway:
                 [
                     *self._nodes.network.prefix(GATEWAY),
                     sys.executable, "-m", "raftlock.cli.main", "gateway", "--endpoints", ",".join(self._nodes.endpoints),
-                    "--http", self.addresses.http, "--etcd", self.addresses.etcd, "--insecure", "--drain-ms", "0",
+                    "--http", self.addresses.http, "--etcd", self.addresses.etcd, "--redis", self.addresses.redis,
+                    "--insecure", "--drain-ms", "0",
                 ],
                 stdout=log, stderr=log, cwd=RIG, preexec_fn=die_with_parent, process_group=0,
             )  # fmt: skip

@@ -8,7 +8,7 @@ from bench.harness.namespaces import CLIENTS, Namespace, address, bridged
 from bench.harness.shell import ToolFailed
 from chaos.wiring import GATEWAY, Addresses
 
-CLIENT_PORT, PEER_PORT, HTTP_PORT, ETCD_PORT = 7401, 7411, 7421, 7431
+CLIENT_PORT, PEER_PORT, HTTP_PORT, ETCD_PORT, REDIS_PORT = 7401, 7411, 7421, 7431, 7441
 PR_SET_PDEATHSIG, SIGKILL = 1, 9
 
 
@@ -41,6 +41,7 @@ class Network:
             peer=f"{host}:{PEER_PORT}",
             http=f"{host}:{HTTP_PORT}",
             etcd=f"{host}:{ETCD_PORT}",
+            redis=f"{host}:{REDIS_PORT}",
         )
 
     def up(self) -> None:

@@ -41,6 +41,7 @@ class Nodes:
         settings: Mapping[str, str] | None = None,
         snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
         etcd: bool = False,
+        redis: bool = False,
         shards: int = 1,
     ) -> None:
         """`program` runs a node unless a bug is `planted`; `settings` are RAFTLOCK_… and other variables for all."""
@@ -51,6 +52,7 @@ class Nodes:
         self._snapshot_log_size = snapshot_log_size
         self._serves_etcd = etcd
         """Whether the nodes of shard 0 serve etcd's API."""
+        self._serves_redis = redis
         self.ids = network.node_ids
         self.shards = in_shards(self.ids, shards)
         """The nodes of each shard. Their IDs differ across shards, so that one number names a machine."""
@@ -152,6 +154,7 @@ class Nodes:
         where = self.network.addresses(node_id)
         listen = ["--listen-host", where.listen_host] if where.listen_host else []
         listen += ["--etcd", where.etcd] if self._serves_etcd and node_id in self.shards[0] else []
+        listen += ["--redis", where.redis] if self._serves_redis else []
         if in_set := self.shard_flags(node_id):
             peers = (",".join(self.network.addresses(n).peer for n in ids) for ids in self.shards)
             in_set += ["--shard-peers", ";".join(peers)]

@@ -57,19 +57,20 @@ class ProxyNetwork:
     def __init__(self, node_ids: Iterable[int]) -> None:
         self.node_ids = list(node_ids)
         hosts = {node_id: f"127.0.0.{LAST_BYTE + node_id}" for node_id in self.node_ids}
-        ports = iter(free_ports(4 * len(self.node_ids) + 2, hosts.values()))
+        ports = iter(free_ports(5 * len(self.node_ids) + 3, hosts.values()))
         self._addresses = {
             node_id: Addresses(
                 client=f"127.0.0.1:{next(ports)}",
                 peer=f"127.0.0.1:{next(ports)}",
                 http=f"127.0.0.1:{next(ports)}",
                 etcd=f"127.0.0.1:{next(ports)}",
+                redis=f"127.0.0.1:{next(ports)}",
                 listen_host=host,
             )
             for node_id, host in hosts.items()
         }
-        http, etcd = (f"127.0.0.1:{port}" for port in ports)
-        self._gateway = Addresses(client="", peer="", http=http, etcd=etcd)
+        http, etcd, redis = (f"127.0.0.1:{port}" for port in ports)
+        self._gateway = Addresses(client="", peer="", http=http, etcd=etcd, redis=redis)
         self._rules = Rules()
         self._loop = asyncio.new_event_loop()
         self._lines: set[Line] = set()

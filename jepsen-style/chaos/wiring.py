@@ -23,6 +23,7 @@ class Addresses:
     peer: str
     http: str
     etcd: str = ""
+    redis: str = ""
     listen_host: str = ""
 
 

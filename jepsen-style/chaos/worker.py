@@ -1,6 +1,6 @@
 """One worker process: clients of every workload, which record what they were told.
 
-`python -m chaos.worker --clients N --raw N --endpoints A,B,C --folder DIR --seed S --seconds T --name W [--shards N] [--http A,B,C]`
+`python -m chaos.worker --clients N --raw N --endpoints A,B,C --folder DIR --seed S --seconds T --name W [--shards N] [--http A,B,C] [--redis A,B,C]`
 """
 
 import argparse
@@ -19,6 +19,7 @@ from chaos.workloads import (
     http_callers,
     nested,
     readers,
+    redis_locks,
     semaphore,
     transfers,
     watchers,
@@ -35,6 +36,7 @@ RESOURCES = (
     *exclusive.NAMES,
     *nested.NAMES,
     nested.APART,
+    *redis_locks.NAMES,
     *transfers.NAMES,
 )
 """Every name that a worker locks."""
@@ -48,6 +50,7 @@ CLIENTS: dict[type[Workload], int] = {
 }
 """How many of each a worker runs, beside those of `--clients` and a watcher for each scope."""
 HTTP_CALLERS = 3
+REDIS_CLIENTS = 2
 
 
 def _raw_waiters(
@@ -90,6 +93,13 @@ async def work(options: argparse.Namespace) -> None:
             for number in range(HTTP_CALLERS if options.http else 0)
         ]
         everyone: list[Actor | RawWaiter] = [*clients, *waiters, *callers]
+        if options.redis:
+            of_redis = setting._replace(endpoints=options.redis.split(","))
+            everyone.append(redis_locks.NativeContender(f"{name}.native", setting))
+            everyone += [
+                redis_locks.RedisContender(f"{name}.redis{number}", of_redis)
+                for number in range(REDIS_CLIENTS)
+            ]
         async with asyncio.TaskGroup() as group:
             for one in everyone:
                 group.create_task(one.run(options.seconds))
@@ -104,6 +114,7 @@ def main() -> None:
     parser.add_argument("--raw", type=int, default=0)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--http", default="")
+    parser.add_argument("--redis", default="")
     parser.add_argument("--seconds", type=float, required=True)
     asyncio.run(work(parser.parse_args()))
 

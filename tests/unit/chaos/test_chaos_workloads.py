@@ -15,6 +15,7 @@ from chaos.workloads import (
     http_callers,
     nested,
     readers,
+    redis_locks,
     semaphore,
     streams,
     transfers,
@@ -41,6 +42,24 @@ def test_a_key_with_two_tokens_is_found(tokens, problems, tmp_path):
     notes = [note | {"value": {"key": "k", "token": token}} for token in tokens]
 
     assert len(http_callers.judge(Records([], notes, tmp_path)).problems) == problems
+
+
+@pytest.mark.parametrize(
+    ("holds", "problems"),
+    [
+        ([("a", 5, 9), ("a", 1, 5), ("b", 2, 7)], 0),
+        ([("a", 4, 9), ("a", 1, 5)], 1),
+        ([("a", 1, 9), ("a", 2, 3), ("a", 4, 5)], 2),
+    ],
+)
+def test_a_grant_within_the_lease_of_a_redis_client_is_found(holds, problems, tmp_path):
+    note = {"f": redis_locks.HELD, "process": "p", "time_ns": 0}
+    notes = [
+        note | {"value": {"kind": "Redis", "name": name, "since_ns": since, "until_ns": until}}
+        for name, since, until in holds
+    ]
+
+    assert len(redis_locks.judge(Records([], notes, tmp_path)).problems) == problems
 
 
 @pytest.fixture
