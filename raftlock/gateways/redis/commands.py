@@ -11,6 +11,8 @@ ARGUMENTS_MAX = 1_024
 """Of a command, and of all commands of a transaction."""
 SYNTAX = "ERR syntax error"
 _UNITS_MS = {b"EX": 1_000, b"PX": 1}
+_OVERFLOW_MS = 1 << 62
+"""Redis rejects an expiry that overflows when it is added to its clock."""
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
 _DATA_COMMAND = re.compile(
     rb"H(?!ELLO)[A-Z]+|B?[LRZ](M?POP|PUSH)[A-Z]*|L(LEN|RANGE|REM)|[XZ][A-Z]+|S(ADD|REM|MEMBERS|CARD)"
@@ -47,6 +49,10 @@ def check_arity(command: Sequence[bytes], least: int, most: int) -> None:
 
 def _wrong_arity(name: str) -> ReplyError:
     return ReplyError(f"ERR wrong number of arguments for '{name}' command")
+
+
+def _invalid_expiry(name: str) -> ReplyError:
+    return ReplyError(f"ERR invalid expire time in '{name}' command")
 
 
 def shown(word: bytes) -> str:
@@ -97,7 +103,9 @@ def _getdel(view: View, key: bytes) -> Reply:
 
 
 def _delex(view: View, key: bytes, *condition: bytes) -> int:
-    if condition and (len(condition) != 2 or condition[0].upper() not in (b"IFEQ", b"IFNE")):
+    if len(condition) not in (0, 2):
+        raise _wrong_arity("delex")
+    if condition and condition[0].upper() not in (b"IFEQ", b"IFNE"):
         raise ReplyError(SYNTAX)
     return _del(view, key) if not condition or _holds(view, key, *condition) else 0
 
@@ -117,6 +125,8 @@ def _expire(unit_ms: int, view: View, key: bytes, time: bytes, *options: bytes) 
     if {b"GT", b"LT"} <= flags:
         raise ReplyError("ERR GT and LT options at the same time are not compatible")
     name, ttl_ms = name_of(key), integer(time) * unit_ms
+    if abs(ttl_ms) >= _OVERFLOW_MS:
+        raise _invalid_expiry("pexpire" if unit_ms == 1 else "expire")
     if (found := view.get(name)) is None:
         return 0
     is_endless = found.ttl_ms == NO_EXPIRY
@@ -161,8 +171,8 @@ def _set(view: View, key: bytes, value: bytes, *options: bytes, command: str = "
     name, after = name_of(key), Key(value, NO_EXPIRY)
     if expiry[1:]:
         after = Key(value, integer(expiry[1]) * _UNITS_MS[expiry[0]])
-        if after.ttl_ms <= 0:
-            raise ReplyError(f"ERR invalid expire time in '{command}' command")
+        if not 0 < after.ttl_ms < _OVERFLOW_MS:
+            raise _invalid_expiry(command)
     previous = _get(view, key) if gets else None
     if condition and not _holds(view, key, *condition):
         return previous

@@ -176,6 +176,7 @@ class Session:
         if name in HANDLERS or (name in _SCRIPTS and transaction.has_script):
             raise unsupported("a transaction takes only commands on keys, and at most one script")
         if name in _SCRIPTS:
+            check_arity(command, 2, ARGUMENTS_MAX)
             transaction.has_script = True
         else:
             commands.handler_of(command)
