@@ -12,7 +12,7 @@ SHIP_STAMP := $(VENV)/.set-up-to-ship
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd toolchains conformance go-test go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
+.PHONY: help setup cluster test test-slow test-all test-rest coverage test-oldest sim mutants explore chaos abuse upgrade-test lint bench bench-page etcd toolchains conformance go-test go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table redis-clients docs dist dist-test image docker-cluster docker-test compose-test helm-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -141,15 +141,15 @@ $(GO): | $(BIN)/go
 
 go: $(GO) ## Put Go and etcd's Go client into .venv/go (needs apt and micromamba; 1.2 GB)
 
-# etcd's Python clients have a venv of their own, so that their dependencies do not constrain raftlock's.
+# The Python clients of etcd and of Redis have venvs of their own, so that their dependencies do not constrain raftlock's.
 CLIENTS_VENV := $(VENV)/etcd-clients
 
 # Patroni runs as another user under root, and a link to Python may lead through root's home.
 $(CLIENTS_VENV)/.set-up: private PYTHON = $(realpath $(BIN)/python)
-$(CLIENTS_VENV)/.set-up: $(CLIENTS)/requirements.lock $(CLIENTS)/programs/package-lock.json | $(RUN_STAMP)
-	@$(call make_venv,$(CLIENTS_VENV),half a minute or so)
-	@$(CLIENTS_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --requirement $<
-	@cd $(CLIENTS)/programs && npm ci --silent --no-audit --no-fund --ignore-scripts
+$(VENV)/%-clients/.set-up: tests/%/clients/requirements.lock tests/%/clients/programs/package-lock.json | $(RUN_STAMP)
+	@$(call make_venv,$(@D),half a minute or so)
+	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --requirement $<
+	@cd $(<D)/programs && npm ci --silent --no-audit --no-fund --ignore-scripts
 	@touch $@
 
 setup-etcd-clients: $(CLIENTS_VENV)/.set-up $(if $(shell command -v etcdctl),,$(BIN)/etcd) ## Install etcdctl, and etcd's clients for Python and Node.js
@@ -169,6 +169,9 @@ etcd-patroni: $(STAMP) setup-etcd-clients ## Test Patroni's failover and switcho
 etcd-table: AGAINST = etcd raftlock
 etcd-table: $(STAMP) setup-etcd-clients $(GO) ## Test all these clients on etcd and on raftlock, and print the table
 	@$(CLIENTS_PYTEST) $(CLIENTS)
+
+redis-clients: $(STAMP) $(VENV)/redis-clients/.set-up ## Test Redis's lock clients (needs npm, php-cli, php-redis, php-illuminate-cache and php-illuminate-redis)
+	@$(BIN)/pytest --quiet tests/redis/clients
 
 docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml

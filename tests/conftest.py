@@ -17,7 +17,9 @@ register_profiles()
 PASSED = "raftlock/passed"
 
 # Tests in these folders, and those marked `e2e`, are slow unless they are marked `smoke`.
-SLOW_FOLDERS = {Path(__file__).parent / name for name in ("e2e", "balancer", "etcd", "unit/bench")}
+SLOW_FOLDERS = {
+    Path(__file__).parent / name for name in ("e2e", "balancer", "etcd", "redis", "unit/bench")
+}
 
 # `make helm-test` runs these. They need a Kubernetes control plane and a container engine.
 collect_ignore = ["helm"]
@@ -25,6 +27,8 @@ collect_ignore = ["helm"]
 collect_ignore += ["upgrade"]
 # `make conformance` runs these. They need the toolchain of every client.
 collect_ignore += ["conformance"]
+# `make redis-clients` runs these, and installs the clients.
+collect_ignore += ["redis/clients"]
 
 # Property tests build many lock tables. At the default threshold, collecting takes a third of their time.
 gc.set_threshold(50_000)
