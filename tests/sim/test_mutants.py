@@ -171,6 +171,8 @@ def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
         "a keep-alive that extends no key lease",
         "a cancelled Lock deletes a key that it did not create",
         "an abandoned acquire that is not cancelled",
+        "a Redis lock extended by RENEW",
+        "a held Redis lock's value changed",
     ],
 )
 @pytest.mark.slow

@@ -80,6 +80,17 @@ class CallerChecks:
             raise Violation(invariant, f"the gateway is done with {owner}, but {left} is left")
         asked.closed_by = invariant
 
+    def token_of(self, owner: str) -> int:
+        """Return the token of an acquire whose caller is not told it."""
+        return self._asked[owner].token
+
+    def still_has(self, token: int, metadata: dict[str, str]) -> None:
+        """Check a grant that a Redis client relies on."""
+        grants = self._models.model.state.grants.values()
+        grant = next((one for one in grants if one.token == token), None)
+        if grant is None or not metadata.items() <= (grant.metadata or {}).items():
+            raise Violation("acknowledged leases last", f"{token} with {metadata} is now {grant}")
+
     def withdrawn(self, owner: str) -> None:
         """Check an abandoned acquire that its gateway has finished."""
         self.holds_nothing(owner, "abandoned acquires end")

@@ -46,6 +46,7 @@ SAFETY: dict[str, str] = {
     "honest refusal": "an attempt that was refused is never in any log (R4, R7)",
     "counted once": "each refusal and unlogged renewal that the log counts took place, and is counted once",
     "old keys are over": "an acquire whose n is below its slot's last one has no effect (R2)",
+    "acknowledged leases last": "a Redis lock keeps its value until its holder releases it, or its acknowledged expiry has passed",
     "compare and set": "a TTL change takes effect only on the rev that it names",
     "audit verifies": "each audit log is an unbroken hash chain, except where a snapshot was installed (decision 15)",
     "same audit": "finished audit segments are identical on every node (decision 15)",

@@ -88,6 +88,7 @@ class Setup:
     watchers: int = 0
     gateway_rates: tuple[float, ...] = ()
     http_callers: int = 0
+    redis_callers: int = 0
     etcd: bool = False
     """Whether etcd's clients use the key space."""
     before_keys: bool = False
@@ -214,6 +215,7 @@ def draw(name: str, rng: random.Random) -> Setup:
         client_rates=setup.client_rates[http_callers:],
         http_callers=http_callers,
         before_links=rng.random() < 1 / 3,
+        redis_callers=rng.choice([0, 0, 0, 3]),
         faults=tuple(sorted((*setup.faults, *faults), key=lambda fault: fault.at_us)),
     )
 

@@ -23,6 +23,7 @@ from tests.verification.sim.world.loop import SimLoop
 from tests.verification.sim.world.network import Network, NetworkFaults
 from tests.verification.sim.world.node import SimNode, Sizes
 from tests.verification.sim.world.process import Caller
+from tests.verification.sim.world.redis_caller import RedisCaller
 from tests.verification.sim.world.watcher import SimWatcher
 from tests.verification.sim.world.workload import Workload
 from tests.verification.sim.world.world import World
@@ -99,6 +100,10 @@ class SimCluster:
         self.callers = [
             HttpCaller(world, self.gateways, self.monitor, next(numbers), workload.claims)
             for workload in workloads[: setup.http_callers]
+        ]
+        self.callers += [
+            RedisCaller(world, self.gateways, self.monitor, next(numbers), workload.claims)
+            for workload in workloads[: setup.redis_callers]
         ]
         self._loop = loop = SimLoop(lambda: world.now_us, world.after)
         self.calling = [loop.create_task(caller.run()) for caller in self.callers]
