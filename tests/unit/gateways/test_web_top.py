@@ -2,7 +2,6 @@
 
 from types import SimpleNamespace
 
-from raftlock.client.top import TOO_OLD
 from raftlock.gateways.web.views import top
 from raftlock_wire.status import Status
 from tests.unit.gateways.rig import CALLER, OK, Gateway, ScriptedNode, simulated
@@ -25,7 +24,7 @@ async def test_shards_that_are_down_or_too_old_are_named_beside_the_others_figur
 
     report = (await top.rank(visits, {"by": "owner"}))["top"]
 
-    assert report.missing == {1: TOO_OLD, 2: "down"}
+    assert report.missing == {1: "a node has not been upgraded yet", 2: "down"}
     assert [(row.name, str(row.figures["locks"])) for row in report.tables["owner"]] == [
         ("svc", "2,000")
     ]

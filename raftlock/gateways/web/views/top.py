@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from raftlock.client import top
-from raftlock.gateways.core.errors import InvalidRequest, NotServed
+from raftlock.gateways.core.errors import NotServed
 from raftlock.gateways.http.parsing.fields import check_text, show, text_up_to
 from raftlock.gateways.http.problems import bad_field
 from raftlock.gateways.web.visit import CONFIRM_S, Visit
@@ -29,8 +29,6 @@ async def rank(visits: Sequence[Visit], query: Mapping[str, str]) -> dict[str, o
             return visit.why_cut_off
         try:
             return await visit.client.ask(request, visit.caller, Rankings, within_s=CONFIRM_S)
-        except InvalidRequest:
-            return top.TOO_OLD
         except NotServed as error:
             return error.why.removeprefix(visit.router.label(shard))
 
