@@ -335,6 +335,7 @@ async def test_metrics_and_health_of_leader_and_follower(first_caller: Caller) -
         "raftlock_gateway_reload_failed",
         "raftlock_jwks_",
         "raftlock_quota_",
+        "raftlock_redis_",
         "raftlock_shard_",
     )
     ours = [m.name for m in METRICS if not m.name.startswith(elsewhere)]

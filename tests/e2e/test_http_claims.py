@@ -275,12 +275,14 @@ async def test_access_rules_cover_every_name_and_every_read(api):
         "locks/x",
         "leaders/x",
         "locks?show=holders",
-        "locks?owner=a&show=waiters",
         "watch?prefix=b",
     ):
         refused.append(await api.get(path, who="billing"))
 
     assert {kind(one) for one in refused} == {"forbidden"}
+    await api.hold("ops", "orders/theirs")
+    readable = await api.get("locks?owner=ops", who="billing")
+    assert [lock["resourceId"] for lock in readable["locks"]] == ["billing/theirs"]
     async with api.watch("prefix=billing/theirs", who="billing") as events:
         assert owners((await events.until("synced"))[1:-1]) == ["ops"]
 

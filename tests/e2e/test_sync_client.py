@@ -27,6 +27,7 @@ RENEWED_S = 8.0
 def test_sync_and_async_clients_have_the_same_api() -> None:
     """What AsyncClient and its lock offer, Client and its lock offer under the same names."""
     of_asyncio_only = {"abandon", "deadline_us", "release_later", "release_unused", "take"}
+    of_asyncio_only |= {"begin_run", "finish_run"}
     public = [
         {name for name in dir(kind) if not name.startswith("_")} - of_asyncio_only
         for kind in (AsyncClient, Client)
