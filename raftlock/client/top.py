@@ -12,6 +12,7 @@ from raftlock.client.errors import (
     Unavailable,
 )
 from raftlock_wire.messages import Op
+from raftlock_wire.quotas import NEAR_RATIO
 from raftlock_wire.top import Group, Ranking, Rankings
 
 if TYPE_CHECKING:
@@ -49,6 +50,11 @@ class Row(NamedTuple):
 
     name: str
     figures: dict[str, Figure]
+
+    @property
+    def used(self) -> float:
+        """Return the largest share that it uses of any quota."""
+        return max(figure.used or 0 for figure in self.figures.values())
 
     @property
     def quota(self) -> str:
@@ -179,7 +185,7 @@ def _figure(groups: Iterable[Group], at: int, *, is_estimate: bool) -> Figure:
 
 
 def _largest(rows: Sequence[Row], count: int) -> list[Row]:
-    """Return the rows with the most locks. The leader by each other figure is always among them."""
+    """Return the rows with the most locks. Those near a quota, and the leader by each other figure, are among them."""
 
     def order(row: Row) -> tuple[list[int], str]:
         return [-(figure.value or 0) for figure in row.figures.values()], row.name
@@ -190,7 +196,8 @@ def _largest(rows: Sequence[Row], count: int) -> list[Row]:
         if any(values):
             first = ordered[values.index(max(values))]
             chosen[first.name] = first
-    for row in ordered:
+    near = [row for row in ordered if row.used >= NEAR_RATIO]
+    for row in sorted(near, key=lambda row: -row.used)[: count // 2] + ordered:
         if len(chosen) < count:
             chosen[row.name] = row
     return sorted(chosen.values(), key=order)

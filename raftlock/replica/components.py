@@ -296,7 +296,7 @@ class Components:
             recorder=self.recorder,
             applier=self.applier,
         )
-        top = TopQueries(scheduler, self.applier, lambda: self.quotas.rules)
+        top = TopQueries(scheduler, self.applier, self.quotas)
         self.leadership.answer_top = top.answer
         checks = Checks(
             configured=config.placement,

@@ -8,6 +8,8 @@ RATE = "principal_requests_per_second"
 """This one is a reason of OVERLOADED, so that every client backs off and retries."""
 JOBS = "jobs"
 """A principal's share of `JOBS_MAX`, which no access file changes."""
+NEAR_RATIO = 0.8
+"""From this share of a quota, the metrics report a principal and `top` names it."""
 
 _ADVICE = {
     LOCKS: "Release a lock or cancel a wait",

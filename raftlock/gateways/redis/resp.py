@@ -1,6 +1,6 @@
 """The wire format: commands in, and replies out in RESP 2 or 3.
 
-hiredis parses replies, which it trusts: it allocates any array that a dozen bytes announce, at any depth.
+hiredis cannot parse untrusted input: it allocates any array that a dozen bytes announce, at any depth.
 """
 
 import re

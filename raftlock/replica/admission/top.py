@@ -4,12 +4,13 @@ The first request starts it, and the client asks again until the result is there
 waits on the node, and all who ask for the same prefixes share the work.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 
 from msgspec.structs import replace
 
 from raftlock.locks.operations import kinds_where
-from raftlock.replica.access.quotas import UNLIMITED, Quotas
+from raftlock.replica.access.quotas import UNLIMITED
+from raftlock.replica.admission.enforcement import Enforcement
 from raftlock.replica.apply.applier import Applier
 from raftlock.replica.clients.connection import ClientConnection
 from raftlock.replica.clients.frames import Frame, Refused
@@ -64,9 +65,7 @@ class _Result:
 class TopQueries:
     """The censuses of one node, by their prefixes."""
 
-    def __init__(
-        self, scheduler: Scheduler, applier: Applier, quotas: Callable[[], Quotas | None]
-    ) -> None:
+    def __init__(self, scheduler: Scheduler, applier: Applier, quotas: Enforcement) -> None:
         self._applier, self._quotas = applier, quotas
         self._jobs: dict[Prefixes, _Job] = {}
         self._results: dict[Prefixes, _Result] = {}
@@ -93,12 +92,13 @@ class TopQueries:
         is_busy = any(job.principal == principal for job in self._jobs.values())
         if not (is_busy or prefixes in self._jobs or len(self._jobs) >= RUNNING_MAX):
             census = Census(self._applier.table, prefixes, seed=now_us)
+            census.include(self._quotas.near.principals())
             self._jobs[prefixes] = _Job(census, principal, now_us)
             self._task.wake()
         return Rankings(id=request.id, age_ms=0, rankings=())
 
     def _with_quota(self, group: Group) -> Group:
-        quotas = self._quotas()
+        quotas = self._quotas.rules
         quota = UNLIMITED if quotas is None else quotas.of(group.name)
         limits = quota.locks, quota.waiters, quota.sessions, quota.requests_per_second
         return replace(group, limits=limits)

@@ -109,6 +109,11 @@ class Census:
             for counts in self._exact(self._usage):
                 yield from self._rank(PRINCIPAL, counts.shards, least=1, per_step=16)
 
+    def include(self, principals: Iterable[str]) -> None:
+        """Report these principals, however small they are. A census of prefixes must not reveal them."""
+        if not self._prefixes:
+            self._ranked[PRINCIPAL].update(principals)
+
     def count_request(self, principal: str, request: Request) -> None:
         """Count a request. Only an acquire has an owner, and one of several names counts for its first."""
         claims = getattr(request, "claims", None)

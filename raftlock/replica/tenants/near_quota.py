@@ -1,4 +1,4 @@
-"""Finds the few principals that are nearest to their quotas, for the metrics.
+"""Finds the few principals that are nearest to their quotas, for the metrics and `top`.
 
 It reads the counts in the background, a slice at a time. So it adds nothing to a request, and also
 finds a principal that has been silent since a failover or since its quota was lowered.
@@ -9,10 +9,10 @@ from heapq import nlargest
 
 from raftlock.replica.access.quotas import Quotas
 from raftlock.replica.tenants.usage import Usage
+from raftlock_wire.quotas import NEAR_RATIO
 
-NEAR_RATIO = 0.8
 NEAREST_MAX = 10
-"""For each quota. It bounds the series of the metric, however many principals there are."""
+"""For each quota, however many principals are near it."""
 REVIEW_SLICE = 1_000
 """A slice ends once it has passed this many principals."""
 LOOKUP_WORK = 4
@@ -31,6 +31,10 @@ class NearQuota:
         self._reviewed: tuple[Usage, Quotas] | None = None
         self._slices: Iterator[bool] = iter(())
         self._next_us = 0
+
+    def principals(self) -> set[str]:
+        """Return those that are near any quota."""
+        return {principal for nearest in self.by_quota.values() for _, principal in nearest}
 
     def review(self, usage: Usage, quotas: Quotas, now_us: int) -> None:
         """Review another slice of the principals, unless the last pass has just ended."""

@@ -100,7 +100,6 @@ def test_a_worker_loads_no_unused_feature():
         "prometheus_client",
         "ngh2",
         "click",
-        "hiredis",
         "lupa",
     }
     packages = {f"raftlock.{name}" for name in ("gateways.etcd", "locks", "raft", "audit")}

@@ -4,6 +4,7 @@ from statistics import mean
 
 import pytest
 
+from raftlock.client.top import merge
 from raftlock.locks import LockTable
 from raftlock.locks.model import Grant
 from raftlock.locks.store.grants import BUCKETS, number_of
@@ -143,3 +144,21 @@ def test_small_table_is_exact_and_a_reader_sees_only_its_prefix(tmp_path, throug
         {"billing/": (3, 2, None, 2, ())},
     ]
     assert nodes.ask(scene.billing, (int(Op.TOP), 9, ("bill",)))[1] == Status.FORBIDDEN
+
+
+def test_a_small_principal_near_its_quota_is_named_among_larger_ones(tmp_path):
+    scene = Scene(tmp_path, "the leader", ttl_ms=60_000)
+    written(tmp_path, RULES + '[[quota]]\nwho = ["small"]\nlocks = 2\n')
+    table = scene.nodes.table()
+    for n in range(2 * census.RANKED_MAX):
+        hold(table, [f"user/{n}/{part}" for part in "abc"], f"u{n}")
+    hold(table, ["small/a", "small/b"], "small")
+    scene.guarded.allow()
+    scene.nodes.run(300)
+
+    request = (int(Op.TOP), 9, ())
+    scene.nodes.ask(scene.ops, request)
+    scene.nodes.run(600)
+    report = merge({0: read_answer(Op.TOP, scene.nodes.ask(scene.ops, request))}, None)
+
+    assert {row.name: row.quota for row in report.tables["principal"]}["small"] == "100% of 2 locks"
